@@ -54,6 +54,7 @@ from logcluster.config.sections import (
     ScrubSection,
     SecuritySection,
     SqsSection,
+    TieringSection,
     TlsSection,
     TransactionsSection,
 )
@@ -77,6 +78,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     broker: BrokerSection = BrokerSection()
     balance: BalanceSection = BalanceSection()
     scrub: ScrubSection = ScrubSection()
+    tiering: TieringSection = TieringSection()
     groups: GroupsSection = GroupsSection()
     transactions: TransactionsSection = TransactionsSection()
     queues: QueuesSection = QueuesSection()

@@ -7,11 +7,19 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
-from logcluster.config.sections import PORT_MAX, PROCESS_ID_STEP, PROCESS_PORT_STEP, MqttSection, TlsSection
+from logcluster.config.sections import (
+    PORT_MAX,
+    PROCESS_ID_STEP,
+    PROCESS_PORT_STEP,
+    MqttSection,
+    TieringSection,
+    TlsSection,
+)
 from logcluster.config.values import SETTINGS_HINT, parse_voter
 from logcluster.core.mqtt.topics import TopicMap
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.model.errors import InvalidConfig
+from logcluster.model.tiering.location import URL_HINT, is_valid_endpoint, parse_bucket_url, parse_folder_url
 
 if TYPE_CHECKING:
     from logcluster.config import NodeConfig
@@ -34,6 +42,7 @@ def _conflicts(config: NodeConfig) -> Iterator[Conflict]:
     yield from _quorum_conflicts(config)
     yield from _external_host_conflicts(config)
     yield from _mqtt_conflicts(config.mqtt)
+    yield from _tiering_conflicts(config.tiering)
     advertised = {f"external.advertised_{key}": port for key, port in config.advertised_ports.items()}
     shared = [*_shared_ports(config.bound_ports)] or [*_shared_ports(advertised)]
     yield from shared
@@ -84,6 +93,20 @@ def _mqtt_conflicts(mqtt: MqttSection) -> Iterator[Conflict]:
             TopicMap.parse(default, rules)
         except ValueError as error:
             yield {key}, InvalidConfig(f"{key}: {error}", hint=f"give {example}")
+
+
+def _tiering_conflicts(tiering: TieringSection) -> Iterator[Conflict]:
+    # The values are not repeated, because they may contain credentials.
+    is_bucket = parse_bucket_url(tiering.url) is not None
+    if tiering.url and not is_bucket and parse_folder_url(tiering.url) is None:
+        yield {"tiering.url"}, InvalidConfig("tiering.url is not the URL of a folder or bucket", hint=URL_HINT)
+    elif tiering.endpoint and not is_bucket:
+        message = "tiering.endpoint is set, but tiering.url does not name a bucket"
+        hint = "set tiering.url to s3://BUCKET/PREFIX, or remove tiering.endpoint"
+        yield {"tiering.endpoint", "tiering.url"}, InvalidConfig(message, hint=hint)
+    if tiering.endpoint and not is_valid_endpoint(tiering.endpoint):
+        message = "tiering.endpoint must be an http:// or https:// URL without credentials"
+        yield {"tiering.endpoint"}, InvalidConfig(message, hint="for example, https://s3.example.com:9000")
 
 
 def _external_host_conflicts(config: NodeConfig) -> Iterator[Conflict]:

@@ -333,6 +333,23 @@ class ScrubSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Limit for the read rate of the scrub. The default covers 1 TB in three days."""
 
 
+class TieringSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The object store for topics with `remote.storage.enable=true`. All brokers must use the same store. Credentials
+    come from environment variables."""
+
+    url: str = ""
+    """`s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, or `file:///PATH` for an existing folder
+    that all brokers share. If empty, this broker can neither upload nor read tiered records."""
+    endpoint: str = ""
+    """URL of the service, such as `https://s3.example.com:9000`. If empty, the cloud provider's own is used."""
+    instance_credentials: bool = False
+    """Whether to get credentials from the cloud's metadata service if the environment has none."""
+    cache_bytes_max: Annotated[int, Meta(ge=MIB)] = 64 * MIB
+    """Memory for records that were read from the store."""
+    uploads_max: Annotated[int, Meta(ge=1, le=64)] = 4
+    """Number of segments that the broker uploads concurrently. An upload to a bucket needs up to 25 MiB of memory."""
+
+
 class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Consumer groups. These settings must be the same on every broker."""
 

@@ -28,10 +28,16 @@ class ObjectStore(Protocol):
         """Read part of an object; None if it does not exist. Of an object that is too short, less is returned."""
 
     def names(self, folder: str) -> AsyncIterator[str]:
-        """Yield the full name of every object below a folder, in any order."""
+        """Yield the full name of every object below a folder, in any order.
+
+        An unfinished write may be listed under its object's name. It cannot be read, but it can be deleted.
+        """
 
     def folders(self, folder: str) -> AsyncIterator[str]:
         """Yield the last part of the name of each direct subfolder, in any order."""
 
     async def delete(self, names: Sequence[str]) -> None:
         """Delete those of the objects that exist."""
+
+    async def close(self) -> None:
+        """Release threads and connections. Called once, by whoever opened the store."""

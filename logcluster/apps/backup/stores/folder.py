@@ -7,14 +7,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from logcluster.apps.backup.stores.store import Store
 from logcluster.model.errors import BackupStoreFailed
+from logcluster.objects.files import PartialFile, list_folder, sync_folder
 from logcluster.runtime.disk import DiskExecutor
 
 Result = TypeVar("Result")
-PARTIAL_SUFFIX: Final = ".part"
 
 
 class FolderStore(Store):
@@ -36,7 +36,7 @@ class FolderStore(Store):
 
     async def files(self, folder: str) -> AsyncIterator[tuple[str, int]]:
         path = self._root / folder
-        files, folders = await self._run("list", path, partial(_list, path))
+        files, folders = await self._run("list", path, partial(list_folder, path))
         for name, size_bytes in files:
             yield f"{folder}/{name}", size_bytes
         for name in folders:
@@ -51,7 +51,7 @@ class FolderStore(Store):
     async def sync(self) -> None:
         folders, self._unsynced = self._unsynced, set()
         for folder in sorted(folders):
-            await self._run("sync", folder, partial(_sync_folder, folder))
+            await self._run("sync", folder, partial(sync_folder, folder))
 
     async def _run(self, action: str, path: Path, work: Callable[[], Result]) -> Result:
         try:
@@ -68,16 +68,12 @@ def _write(path: Path, data: bytes) -> list[Path]:
     missing = [folder for folder in path.parents if not folder.exists()]
     for folder in reversed(missing):
         folder.mkdir(mode=0o700, exist_ok=True)
-    scratch = path.with_name(path.name + PARTIAL_SUFFIX)
+    scratch = PartialFile(path, mode=0o600)
     try:
-        with os.fdopen(os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        scratch.replace(path)
+        scratch.file.write(data)
+        scratch.commit()
     except OSError:
-        with suppress(OSError):
-            scratch.unlink()
+        scratch.discard()
         raise
     return [path.parent, *(folder.parent for folder in missing)]
 
@@ -90,31 +86,8 @@ def _read(path: Path, size_bytes_max: int) -> bytes | None:
         return None
 
 
-def _list(path: Path) -> tuple[list[tuple[str, int]], list[str]]:
-    """The files with their sizes, and the subfolders. Links to folders are left out, so pruning never follows one."""
-    files: list[tuple[str, int]] = []
-    folders: list[str] = []
-    with suppress(FileNotFoundError), os.scandir(path) as entries:
-        for entry in entries:
-            with suppress(FileNotFoundError):  # renamed by a backup that is running
-                if entry.is_dir(follow_symlinks=False):
-                    folders.append(entry.name)
-                elif entry.is_file():
-                    files.append((entry.name, entry.stat().st_size))
-    return files, folders
-
-
 def _delete(path: Path, *, with_folder: bool) -> None:
     path.unlink(missing_ok=True)
     if with_folder:
         with suppress(OSError):  # not empty yet
             path.parent.rmdir()
-
-
-def _sync_folder(path: Path) -> None:
-    with suppress(FileNotFoundError):
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)

@@ -1,0 +1,159 @@
+"""Access to the bucket of a cloud service through obstore, shared by tiered storage and backups.
+
+The text of obstore's errors is never shown: it contains the response, in which a service may repeat the signed request
+with its session token, and the URL, which may contain a signature.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from logcluster.model.errors import InvalidConfig, LogClusterError
+from logcluster.model.tiering.location import BucketLocation, is_valid_endpoint
+from logcluster.objects.credentials import find_credentials
+
+
+class _Provider(NamedTuple):
+    name: str
+    service: str
+    store_class: str
+    variable_prefix: str
+    endpoint_variables: tuple[str, ...]
+    endpoint_keys: tuple[str, ...]
+
+
+_PROVIDERS: Final = {
+    "s3": _Provider(
+        "S3",
+        "Amazon S3",
+        "S3Store",
+        "AWS",
+        ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+        ("endpoint", "aws_endpoint_url_s3"),
+    ),
+    "gs": _Provider("GCS", "Google Cloud Storage", "GCSStore", "GOOGLE", ("GOOGLE_BASE_URL",), ("base_url",)),
+    "az": _Provider("Azure", "Azure Blob Storage", "AzureStore", "AZURE", ("AZURE_STORAGE_ENDPOINT",), ("endpoint",)),
+}
+_NO_BUCKET_CODES: Final = ("NoSuchBucket", "ContainerNotFound")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Purpose:
+    """How the errors of a bucket are reported to the user of one feature.
+
+    Attributes:
+        error: raised when a request fails.
+        endpoint_option: the option or setting that gives the endpoint.
+        instance_hint: how to use the credentials of the machine.
+        without_obstore, install_hint: the error if obstore is not installed.
+    """
+
+    error: type[LogClusterError]
+    endpoint_option: str
+    instance_hint: str
+    without_obstore: str
+    install_hint: str
+
+
+class Bucket:
+    """Creates obstore clients for a location, and translates their errors. The constructor sends no request.
+
+    Raises:
+        InvalidConfig: the endpoint is invalid, there are no credentials, or obstore is not installed.
+    """
+
+    def __init__(
+        self,
+        location: BucketLocation,
+        purpose: Purpose,
+        *,
+        endpoint: str | None,
+        environment: Mapping[str, str],
+        instance_credentials: bool = False,
+    ) -> None:
+        self._location, self._purpose = location, purpose
+        self._provider = provider = _PROVIDERS[location.scheme]
+        self._endpoint = _endpoint(provider, endpoint, environment)
+        self._config = find_credentials(
+            location.scheme, environment, instance_credentials=instance_credentials, instance_hint=purpose.instance_hint
+        )
+        if self._endpoint:
+            self._config |= dict.fromkeys(provider.endpoint_keys, self._endpoint)
+        try:
+            from obstore import exceptions, store
+        except ImportError:
+            raise InvalidConfig(purpose.without_obstore, hint=purpose.install_hint) from None
+        self._errors = (exceptions.BaseError, OSError, ValueError)
+        self._client_class = getattr(store, provider.store_class)
+
+    def connect(self, retries: Mapping[str, object], **timeouts: str) -> Any:
+        """Return a client with obstore's `retry_config`, and time limits from its `client_options`."""
+        options = {"allow_http": self._endpoint.startswith("http://"), "connect_timeout": "3s", **timeouts}
+        try:
+            return self._client_class(
+                self._location.bucket,
+                prefix=self._location.prefix or None,
+                config=self._config,
+                client_options=options,
+                retry_config=retries,
+            )
+        except self._errors:
+            variables = f"{self._provider.variable_prefix}_*"
+            raise InvalidConfig(
+                f"cannot open {self._location}: one of the {variables} variables is invalid",
+                hint="check their values, and that the files which they name can be read",
+            ) from None
+
+    @contextmanager
+    def translating(self, action: str, name: str) -> Iterator[None]:
+        """Replace an error of obstore with that of the purpose."""
+        try:
+            yield
+        except self._errors as error:
+            problem, hint = self._diagnose(str(error))
+            raise self._purpose.error(f"cannot {action} {self._location}/{name}: {problem}", hint=hint) from None
+
+    def _diagnose(self, text: str) -> tuple[str, str]:
+        provider, bucket = self._provider, self._location.bucket
+        service, variables = self._endpoint or provider.service, f"{provider.variable_prefix}_*"
+        code = found[1] if (found := re.search(r"<Code>(\w{1,60})</Code>", text)) else ""
+        status = found[1] if (found := re.search(r"status(?: code)?: (\d{3})", text)) else ""
+        answer = " ".join(part for part in (status, code) if part)
+        if code in _NO_BUCKET_CODES or (status == "404" and code != "NoSuchUpload"):
+            return f"bucket {bucket!r} does not exist at {service}", "create the bucket, or check its name"
+        if status in {"401", "403"}:
+            return (
+                f"{service} denied access ({answer})",
+                f"check the {variables} credentials, and that they may list the bucket and get, put and delete its "
+                "objects",
+            )
+        if self._location.scheme == "s3" and ("redirect" in text.lower() or code == "AuthorizationHeaderMalformed"):
+            return f"bucket {bucket!r} is in another region", "set AWS_REGION to the region of the bucket"
+        if answer:
+            return f"{service} responded with {answer}", "check the status of the service, and try again"
+        if "certificate" in text.lower():
+            return f"the TLS certificate of {service} is not trusted", "set SSL_CERT_FILE to the file of its CA"
+        return (
+            f"no valid response from {service}, or from the service that issues its credentials",
+            f"check the endpoint ({self._purpose.endpoint_option}), the other {variables} variables and the network",
+        )
+
+
+def is_object_missing(error: FileNotFoundError) -> bool:
+    """Whether the service says that the object does not exist, as opposed to its bucket."""
+    return not any(f"<Code>{code}</Code>" in str(error) for code in _NO_BUCKET_CODES)
+
+
+def _endpoint(provider: _Provider, given: str | None, environment: Mapping[str, str]) -> str:
+    """The URL of the service; empty for the provider's own."""
+    endpoint = given or next((environment[name] for name in provider.endpoint_variables if environment.get(name)), "")
+    if endpoint and not is_valid_endpoint(endpoint):
+        raise InvalidConfig(
+            f"the {provider.name} endpoint must be an http:// or https:// URL without credentials",
+            hint="for example, https://s3.example.com:9000",
+        )
+    return endpoint.rstrip("/")

@@ -1,0 +1,49 @@
+"""Reads the objects of one tiered partition, and verifies them. Brokers and backups share it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+from logcluster.core.tiering.blocks import Block, BlockEntry, decode_block, decode_index
+from logcluster.core.tiering.manifest import Extent, Listing, count_below, decode_listing
+from logcluster.model.errors import RemoteStorageUnavailable
+from logcluster.objects.store import ObjectStore
+
+
+class RemotePartition:
+    """The folder of a partition in the store. Every method raises `RemoteStorageUnavailable` or `RemoteDataDamaged`."""
+
+    def __init__(self, store: ObjectStore, folder: str) -> None:
+        self.store = store
+        self.folder = folder
+
+    def path(self, name: str) -> str:
+        return f"{self.folder}/{name}"
+
+    async def listing(self, name: str) -> Listing:
+        """Read a manifest or a page. A missing one may just have been replaced, so that error is retriable."""
+        path = self.path(name)
+        data = await self.store.get(path)
+        if data is None:
+            raise RemoteStorageUnavailable(
+                f"object {path} is missing from the object store",
+                hint="check that all brokers have the same tiering.url, and that nothing else deletes objects there",
+            )
+        return decode_listing(path, data)
+
+    async def segments(self, manifest: Listing, start_offset: int = 0) -> AsyncIterator[Extent]:
+        """Yield the segments that end after `start_offset`, in order."""
+        for extent in manifest[count_below(manifest, start_offset) :]:
+            listing = await self.listing(extent.name) if extent.is_page else (extent,)
+            for segment in listing[count_below(listing, start_offset) :]:
+                yield segment
+
+    async def index(self, segment: Extent) -> tuple[BlockEntry, ...]:
+        path = self.path(segment.name)
+        data = await self.store.get_range(path, segment.index_position, segment.index_size_bytes)
+        return decode_index(segment._replace(name=path), data)
+
+    async def block(self, segment: Extent, entry: BlockEntry) -> Block:
+        path = self.path(segment.name)
+        data = await self.store.get_range(path, entry.position, entry.size_bytes)
+        return decode_block(segment._replace(name=path), entry, data)
