@@ -160,6 +160,9 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     "logcluster.internal.v1.ScrubService": {
         "VerifyReplica": Operation.ACT_AS_NODE,
     },
+    "logcluster.internal.v1.TieringService": {
+        "ProbeObject": Operation.ACT_AS_NODE,
+    },
     "logcluster.internal.v1.RaftService": {
         "Vote": Operation.ACT_AS_NODE,
         "AppendEntries": Operation.ACT_AS_NODE,

@@ -37,6 +37,7 @@ from logcluster.node.listeners import NodeListeners
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.security import NodeSecurity
 from logcluster.node.settings import SettingsFollower
+from logcluster.objects.store import ObjectStore
 from logcluster.observability import logs
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.runtime.build import running_build
@@ -60,7 +61,8 @@ class Node:
     """One node of a cluster. `async with` runs it; leaving the block stops it without a controlled shutdown.
 
     Args:
-        clock, entropy, disk, processor, filesystem, open_store, network: adapters that the simulator replaces.
+        clock, entropy, disk, processor, filesystem, open_store, open_object_store, network: adapters that the
+            simulator replaces.
         lane_only: omit the gRPC and HTTP listeners, which need real sockets.
         feature_level_max: the newest feature level that the node supports; lower it to emulate an older version.
         changes_per_entry_max: see `ControllerConfig`; a small value makes a small cluster behave like a large one.
@@ -84,6 +86,7 @@ class Node:
         processor: Processor | None = None,
         filesystem: Filesystem | None = None,
         open_store: Callable[[str], KeyValueStore] | None = None,
+        open_object_store: Callable[[], ObjectStore] | None = None,
         network: LaneNetwork | None = None,
         lane_only: bool = False,
         feature_level_max: int = FEATURE_LEVEL_MAX,
@@ -103,6 +106,7 @@ class Node:
             processor=processor or SystemProcessor(),
             filesystem=filesystem or PosixFilesystem(),
             open_store=open_store or (lambda path: RocksKeyValueStore(Path(path))),
+            open_object_store=open_object_store,
             network=network,
             incarnation_id=entropy.random_id(),
             feature_level_max=feature_level_max,

@@ -28,6 +28,7 @@ from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.component import Components
 from logcluster.node.quorum import NodeQuorum
 from logcluster.node.security import NodeSecurity
+from logcluster.objects.store import ObjectStore
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import Clock
@@ -64,6 +65,8 @@ class NodeContext:
     disk: DiskExecutor
     filesystem: Filesystem
     open_store: Callable[[str], KeyValueStore]
+    open_object_store: Callable[[], ObjectStore] | None
+    """Replaces the store that `tiering.url` names."""
     turns: LoopBudget
     """Shared by all long-running work on the event loop."""
     turn_end: TurnEnd

@@ -118,6 +118,7 @@ class ContextBuilder:
             disk=disk,
             filesystem=environment.filesystem,
             open_store=environment.open_store,
+            open_object_store=environment.open_object_store,
             turns=turns,
             turn_end=self._turn_end,
             channels=self._channels,

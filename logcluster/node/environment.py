@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
+from logcluster.objects.store import ObjectStore
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -29,6 +30,8 @@ class Environment:
     processor: Processor
     filesystem: Filesystem
     open_store: Callable[[str], KeyValueStore]
+    open_object_store: Callable[[], ObjectStore] | None
+    """Replaces the store that `tiering.url` names."""
     network: LaneNetwork | None
     incarnation_id: bytes
     feature_level_max: int

@@ -1,0 +1,1 @@
+"""The internal service of tiered storage."""
