@@ -18,6 +18,17 @@ Observer = Callable[[str], None]
 """Called with a probe's name at each hit, on the thread that hits it. It must be fast and must not raise."""
 
 PROBES: Final[Mapping[str, str]] = {
+    # Tiered storage.
+    "tiering.page.written": "older segments moved from a manifest into a page",
+    "tiering.upload.active_segment": "an expired active segment was uploaded",
+    "tiering.commit.overtaken": "an earlier attempt was committed instead of the proposed revision",
+    "tiering.segments.pruned": "expired or deleted segments were dropped from a manifest",
+    "tiering.garbage.swept": "a sweep found an object that no revision lists",
+    "tiering.garbage.revision_forced": "a revision was committed to rule out a failed attempt",
+    "tiering.local_start.advanced": "a leader gave up local records of a tiered partition",
+    "tiering.work.failed": "an upload, a deletion or its commit failed",
+    "tiering.read.overtaken_by_local_deletion": "a local read was repeated in the object store",
+    "tiering.leader.restarted_after_remote": "a new leader's log lacked records that the object store has",
     # MQTT.
     "mqtt.inbox.read_from_store": "an inbox read its next messages from the state store",
     "mqtt.dispatch.record_split": "the subscribers of one record were served in several operations",

@@ -34,6 +34,10 @@ Hook = Callable[[str], None]
 """Called with a failpoint's name at each hit, on the same thread. It may block, or raise `CrashNow` or `OSError`."""
 
 FAILPOINTS: Final[Mapping[str, str]] = {
+    # Tiered storage.
+    "tiering.after_upload": "segments are in the object store, and no manifest lists them",
+    "tiering.before_commit": "a revision's objects are in the store, and the controller has not been asked",
+    "tiering.after_commit": "a revision is committed, and the objects that it dropped are not deleted",
     # Storage.
     "storage.log.append.after_write": "a batch is written to the active segment, but not synced or acknowledged",
     "storage.log.create.after_make_dir": "a partition's directory exists but is empty",

@@ -34,7 +34,6 @@ from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_flush import PendingFlush
 from logcluster.storage.log_health import LogHealth, out_of_range, storage_failure
 from logcluster.storage.log_history import LogHistory
-from logcluster.storage.log_read import TimestampOffset
 from logcluster.storage.log_reader import LogReader
 from logcluster.storage.log_retention import DeletedSegment, Release, count_deletable, must_roll
 from logcluster.storage.producer_snapshots import ProducerSnapshots
@@ -42,6 +41,7 @@ from logcluster.storage.recovery import LogRecovery, RecoveredLog, RecoveryConte
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
 from logcluster.storage.tail_cache import LogTail, TailCache
+from logcluster.storage.timestamp_search import TimestampOffset
 from logcluster.storage.transaction_lookup import TransactionLookup
 
 
@@ -230,7 +230,7 @@ class PartitionLog:
         return self._reader.read(start_offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
 
     def offset_for_timestamp(
-        self, timestamp_ms: int, *, end_offset: int | None = None, now_ms: int | None = None
+        self, timestamp_ms: int, *, start_offset: int = 0, end_offset: int | None = None, now_ms: int | None = None
     ) -> TimestampOffset | None:
         """The first record not older than `timestamp_ms`, below `end_offset`; on any thread.
 
@@ -239,15 +239,15 @@ class PartitionLog:
         Raises: as `read`.
         """
         self._health.check_usable()
-        return self._reader.find_timestamp(timestamp_ms, self._offsets_below(end_offset), now_ms=now_ms)
+        return self._reader.find_timestamp(timestamp_ms, self._offsets(start_offset, end_offset), now_ms=now_ms)
 
-    def newest_timestamp(self, *, end_offset: int | None = None) -> TimestampOffset | None:
+    def newest_timestamp(self, *, start_offset: int = 0, end_offset: int | None = None) -> TimestampOffset | None:
         """The first record with the newest timestamp, below `end_offset`; on any thread.
 
         Raises: as `read`.
         """
         self._health.check_usable()
-        return self._reader.find_newest(self._offsets_below(end_offset))
+        return self._reader.find_newest(self._offsets(start_offset, end_offset))
 
     def headers_from(self, offset: int) -> Iterator[BatchHeader]:
         """Headers of all batches from the one that holds `offset` on; while nothing is truncated.
@@ -256,8 +256,10 @@ class PartitionLog:
         """
         return (header for header, _ in self.transactions.batches_from(max(offset, self.log_start_offset)))
 
-    def _offsets_below(self, end_offset: int | None) -> range:
-        return range(self.log_start_offset, self.log_end_offset if end_offset is None else end_offset)
+    def _offsets(self, start_offset: int, end_offset: int | None) -> range:
+        return range(
+            max(start_offset, self.log_start_offset), self.log_end_offset if end_offset is None else end_offset
+        )
 
     def _check_range(self, start_offset: int) -> None:
         if not self.log_start_offset <= start_offset <= self.log_end_offset:

@@ -9,7 +9,7 @@ segment may be truncated or deleted during a read. The bytes then appear invalid
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from functools import partial
 
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.epochs import LeaderEpochHistory
@@ -22,21 +22,12 @@ from logcluster.storage.batch_scan import LogRead, misplacement, pass_sound, wro
 from logcluster.storage.filesystem import File
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
+from logcluster.storage.timestamp_search import TimestampOffset, TimestampSearch
 
 _READ_AHEAD_BYTES = 8 * 1024
 """What is read beyond the wanted size, to get over the batches before the wanted one."""
 _WHOLE_SIZE_BYTES_MIN = 64 * 1024
 """Who wants less gets as many batches as fit, though they are copied."""
-_CLOCK_TOLERANCE_MS = 60 * 60 * 1000
-"""So far ahead of the broker's clock a timestamp is believed; new topics take none beyond it."""
-_TIMESTAMP_MAX = 2**63 - 1
-
-
-class TimestampOffset(NamedTuple):
-    """A record found by its timestamp."""
-
-    offset: int
-    timestamp_ms: int
 
 
 def read_segments(
@@ -235,15 +226,13 @@ def find_timestamp(
 ) -> TimestampOffset | None:
     """The first record from `start_offset` on, below `end_offset`, that is not older than `timestamp_ms`.
 
-    A record stamped far ahead of `now_ms` (in microseconds, say) is as old as the one that follows it. Unless such a
-    time is asked for, or `now_ms` is None: then every timestamp is believed.
+    See `TimestampSearch` for `now_ms`.
 
     Raises:
         CorruptLog, OSError: as `iterate_batches`.
     """
-    believed_ms = _TIMESTAMP_MAX if now_ms is None else now_ms + _CLOCK_TOLERANCE_MS
-    if timestamp_ms > believed_ms:
-        believed_ms = _TIMESTAMP_MAX
+    search = TimestampSearch(timestamp_ms, range(start_offset, end_offset), now_ms=now_ms)
+    believed_ms = search.believed_ms
     for number, segment in enumerate(segments):
         if segment.next_offset <= start_offset or segment.max_timestamp_ms < timestamp_ms:
             continue
@@ -251,9 +240,9 @@ def find_timestamp(
             break
         if segment.max_timestamp_ms > believed_ms and _was_full_before(segments[number:], timestamp_ms, believed_ms):
             continue
-        found = _find_in_segment(segment, timestamp_ms, believed_ms, range(start_offset, end_offset), epochs)
-        if found is not None:
-            return found
+        _search_segment(segment, search, timestamp_ms, start_offset, epochs)
+        if search.found is not None:
+            return search.found
     return None
 
 
@@ -264,35 +253,21 @@ def _was_full_before(segments: Sequence[Segment], timestamp_ms: int, believed_ms
     return segments[0].last_write_ms < timestamp_ms
 
 
-def _find_in_segment(
-    segment: Segment, timestamp_ms: int, believed_ms: int, offsets: range, epochs: LeaderEpochHistory
-) -> TimestampOffset | None:
-    ahead: TimestampOffset | None = None
-    """The first record beyond `believed_ms` since the last one that is known to be older."""
+def _search_segment(
+    segment: Segment, search: TimestampSearch, timestamp_ms: int, start_offset: int, epochs: LeaderEpochHistory
+) -> None:
     index = segment.index
     file = segment.open_for_read()
     try:
-        position = max(index.floor_for_timestamp(timestamp_ms), index.floor(max(0, offsets.start)))
+        position = max(index.floor_for_timestamp(timestamp_ms), index.floor(max(0, start_offset)))
         scan = segment.scan(file, position, index=index, epochs=epochs)
         for batch_position, header in scan:
-            if header.base_offset >= offsets.stop:
-                return ahead
-            if header.next_offset <= offsets.start:
-                continue
-            if header.max_timestamp_ms < timestamp_ms:
-                ahead = None
-            elif header.base_timestamp_ms > believed_ms:
-                ahead = ahead or _find_record(segment, file, batch_position, header, timestamp_ms, offsets)
-            else:
-                found = _find_record(segment, file, batch_position, header, timestamp_ms, offsets, believed_ms)
-                if found is not None:
-                    return ahead or found
-                ahead = None
+            if search.visit(header, partial(_records, segment, file, batch_position, header)):
+                return
         if scan.problem is not None:
             raise segment.damaged(scan.position, scan.problem)
     finally:
         file.close()
-    return ahead
 
 
 def find_newest(
@@ -340,18 +315,3 @@ def _records(segment: Segment, file: File, position: int, header: BatchHeader) -
         return decode_records(file.read_at(position, header.size_bytes))
     except CorruptMessage as error:
         raise segment.damaged(position, error.message) from error
-
-
-def _find_record(
-    segment: Segment,
-    file: File,
-    position: int,
-    header: BatchHeader,
-    timestamp_ms: int,
-    offsets: range,
-    believed_ms: int = _TIMESTAMP_MAX,
-) -> TimestampOffset | None:
-    for record in _records(segment, file, position, header):
-        if record.offset in offsets and timestamp_ms <= record.timestamp <= believed_ms:
-            return TimestampOffset(record.offset, record.timestamp)
-    return None

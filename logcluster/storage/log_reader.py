@@ -20,7 +20,6 @@ from logcluster.storage.batch_scan import LogRead
 from logcluster.storage.log_health import OPEN_FILES_HINT, LogHealth
 from logcluster.storage.log_history import LogHistory
 from logcluster.storage.log_read import (
-    TimestampOffset,
     find_aborted,
     find_newest,
     find_timestamp,
@@ -29,6 +28,7 @@ from logcluster.storage.log_read import (
 )
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import SegmentSet
+from logcluster.storage.timestamp_search import TimestampOffset
 
 Result = TypeVar("Result")
 _READ_ATTEMPTS = 3

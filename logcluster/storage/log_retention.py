@@ -68,7 +68,7 @@ def facts_of(segments: Sequence[Segment], now_ms: int) -> list[SegmentFacts]:
             segment.size_bytes,
             segment.batch_count,
             segment.first_timestamp_ms if is_plausible(segment.first_timestamp_ms, now_ms) else segment.last_write_ms,
-            _newest_ms(segments[number:], now_ms),
+            newest_ms(segments[number:], now_ms),
         )
         for number, segment in enumerate(segments)
     ]
@@ -105,7 +105,7 @@ def count_deletable(
         if not (
             is_too_much
             or segment.next_offset <= log_start_offset
-            or (retention_ms is not None and _newest_ms(segments[count:], now_ms) < now_ms - retention_ms)
+            or (retention_ms is not None and newest_ms(segments[count:], now_ms) < now_ms - retention_ms)
         ):
             break
         count += 1
@@ -116,7 +116,7 @@ def count_deletable(
     return count
 
 
-def _newest_ms(segments: Sequence[Segment], now_ms: int) -> int:
+def newest_ms(segments: Sequence[Segment], now_ms: int) -> int:
     """The time of the newest record in the first segment, as far as it can be told.
 
     Its largest timestamp, or else its last write. If the broker's clock was ahead then, that was no later than the

@@ -96,7 +96,9 @@ class Standby:
             await self._begin_anew()
             return True
         try:
-            read, _ = await read_batches(log, start, self._disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end)
+            read, _ = await read_batches(
+                partition.replica, start, self._disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end
+            )
         except OffsetOutOfRange:
             # The log has begun later meanwhile, or was made anew: look again.
             await self.open()

@@ -61,7 +61,7 @@ def read_tail(replica: Replica, offset: int, size_bytes_max: int) -> CommittedRe
         LogClusterError: the log cannot be read.
     """
     found = read_cached(
-        replica.log, offset, size_bytes_max=size_bytes_max, end_offset=replica.last_stable_offset, finds_aborted=True
+        replica, offset, size_bytes_max=size_bytes_max, end_offset=replica.last_stable_offset, finds_aborted=True
     )
     return None if found is None else _visible(*found, log_generation(replica))
 

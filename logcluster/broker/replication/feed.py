@@ -334,9 +334,15 @@ class ReplicaFeed:
             point = pb.DivergingEpoch(leader_epoch=diverging.leader_epoch, end_offset=diverging.end_offset)
             self._respond(pb.PartitionData(handle=handle, diverging_epoch=point))
             return
-        if not log.log_start_offset <= fetch_offset <= log.log_end_offset:
+        is_empty = not request.HasField("last_epoch")
+        start_offset = _copy_start(leadership, self.follower_id, fetch_offset, is_empty=is_empty)
+        # Leader epochs cannot verify records below the local log. In a tiered partition, they could still be read.
+        is_unverified = not is_empty and fetch_offset == log.log_start_offset and leadership.replica.is_tiered
+        if is_unverified or not start_offset <= fetch_offset <= log.log_end_offset:
             probe("replication.feed.follower_out_of_range")
-            self._respond(_refusal(handle, leadership.replica, OffsetOutOfRange(fetch_offset=fetch_offset)))
+            self._respond(
+                _refusal(handle, leadership.replica, OffsetOutOfRange(fetch_offset=fetch_offset), start_offset)
+            )
             return
         previous = leadership.subscriptions.get(self.follower_id)
         if previous is not None:
@@ -570,9 +576,18 @@ def _news(subscription: FeedSubscription, data: bytes) -> PartitionNews:
     return subscription.handle, data, high_watermark, log_start_offset, log.log_end_offset
 
 
-def _refusal(handle: int, replica: Replica, error: LogClusterError) -> pb.PartitionData:
+def _copy_start(leadership: Leadership, follower_id: int, fetch_offset: int, *, is_empty: bool) -> int:
+    """The lowest offset from which a follower may copy. One that starts from nothing skips what is uploaded."""
+    replica, tier = leadership.replica, leadership.tier
+    local_offset = replica.log.log_start_offset
+    if (is_empty or fetch_offset < local_offset) and tier is not None and tier.may_skip_uploaded(follower_id):
+        return max(local_offset, min(replica.remote.end_offset, replica.last_stable_offset))
+    return local_offset
+
+
+def _refusal(handle: int, replica: Replica, error: LogClusterError, start_offset: int = 0) -> pb.PartitionData:
     """The end of a subscription; the log's range goes along, because a follower out of range cuts its log by it."""
-    start_offset = replica.log.log_start_offset
+    start_offset = max(start_offset, replica.log.log_start_offset)
     earlier = replica.producers.below(start_offset) if isinstance(error, OffsetOutOfRange) else None
     return pb.PartitionData(
         handle=handle,

@@ -16,7 +16,7 @@ from logcluster.broker.replication.damaged import DamagedReplicas
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.replication.ports import PartitionHost
+from logcluster.broker.replication.ports import PartitionHost, RemoteReads
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.core.metadata.config_keys import INT64_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataImage, TopicImage
@@ -33,10 +33,12 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import TAIL_CACHE_BYTES_MAX
 from logcluster.model.probes import probe
+from logcluster.model.tiering.remote_log import NO_REMOTE_LOG
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import in_turns
+from logcluster.runtime.wakeups import Signal
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
@@ -58,6 +60,8 @@ class HostedPartitions:
         image: the newest metadata, used to locate partitions that are not hosted here.
         by_id: every hosted partition.
         on_leadership: called with each new leadership, and again when its topic's settings change.
+        tiered: the partitions that are tiered, or ever were.
+        tiering_due: notified when one of them may have work to do.
     """
 
     def __init__(
@@ -73,6 +77,9 @@ class HostedPartitions:
         self.image: MetadataImage = EMPTY
         self.by_id: dict[TopicIdPartition, Partition] = {}
         self.on_leadership: Callable[[Leadership], None] = lambda _: None
+        self.tiered: dict[TopicIdPartition, Partition] = {}
+        self.tiering_due = Signal()
+        self.remote_reads: RemoteReads | None = None
         self._by_topic: dict[str, dict[int, Partition]] = {}
         self._log_manager = log_manager
         self._damaged = damaged
@@ -173,11 +180,25 @@ class HostedPartitions:
         partition = Partition(stored, config, producers, self._host)
         self.by_id[key] = partition
         self._by_topic.setdefault(topic.name, {})[registration.partition] = partition
+        self.update_remote_log(key)
         return partition
+
+    def update_remote_log(self, key: TopicIdPartition) -> None:
+        """Give a partition the state of its records in the object store, if it is hosted and has to do with one."""
+        partition, remote = self.by_id.get(key), self.image.remote_log(key)
+        if partition is None or (remote == NO_REMOTE_LOG and not partition.replica.config.remote_storage_enable):
+            return
+        partition.replica.remote_reads = self.remote_reads
+        partition.replica.set_remote(remote)
+        partition.role.on_remote_log()
+        if self.tiered.get(key) is not partition:
+            self.tiered[key] = partition
+            self.tiering_due.notify()
 
     def remove(self, partition: Partition) -> None:
         """Host a partition no more whose role has ended; its log stays."""
         self.by_id.pop(partition.topic_id_partition, None)
+        self.tiered.pop(partition.topic_id_partition, None)
         self._flusher.forget(partition)
         by_index = self._by_topic.get(partition.topic)
         if by_index is not None and by_index.get(partition.index) is partition:
@@ -189,6 +210,7 @@ class HostedPartitions:
         """Host nothing more; returns what was hosted, with its logs still open."""
         partitions = list(self)
         self.by_id.clear()
+        self.tiered.clear()
         self._by_topic.clear()
         return partitions
 
@@ -204,13 +226,20 @@ class HostedPartitions:
             if partition is not None:
                 partition.log.config = log_config
                 partition.set_config(config)
+                self.update_remote_log(partition.topic_id_partition)
                 if (leadership := partition.leadership) is not None:
                     self.on_leadership(leadership)
                 yield CONFIG_COST
 
+    def catch_up_config(self, partition: Partition, topic: TopicImage) -> None:
+        """Give one partition its topic's settings now, without waiting for `set_config` to reach it."""
+        config = TopicConfig.of_topic(topic.name, topic.config)
+        partition.log.config = self._log_config(topic.name, config)
+        partition.set_config(config)
+
     def _log_config(self, topic: str, config: TopicConfig) -> LogConfig:
         """What of a topic's settings concerns the log, within the broker's own bounds."""
-        is_deleted = config.is_deleted and not config.restore_id
+        is_deleted = config.is_deleted and not config.restore_id and not config.standby_source
         return LogConfig(
             segment_bytes=min(config.segment_bytes, self._segment_bytes_max),
             # Only closed segments are compacted.

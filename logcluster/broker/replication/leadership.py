@@ -19,6 +19,7 @@ from logcluster.broker.replication.ports import (
     Appended,
     AppendGuard,
     FollowerSubscription,
+    LeaderTier,
     PartitionHost,
     StateMachine,
 )
@@ -42,17 +43,20 @@ from logcluster.model.errors import (
     NotLeaderOrFollower,
     OffsetOutOfRange,
     OutOfOrderSequenceNumber,
+    RequestTimedOut,
 )
 from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord
 from logcluster.record.header import TRANSACTIONAL_FLAG, NewBatch, stamp_all
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.wakeups import Signal
 
 _new_tuple: Final = tuple.__new__
 """Calling the class of a named tuple takes twice as long."""
 _FULL: Final = DiskSpaceLevel.FULL
 """A member of an enum takes long to look up."""
+START_COMMIT_TIMEOUT_MS: Final = 10_000
 
 
 class Leadership(Role[int]):
@@ -64,12 +68,14 @@ class Leadership(Role[int]):
 
     __slots__ = (
         "_host",
+        "_start_committed",
         "guard",
         "is_over",
         "machines",
         "replica",
         "state",
         "subscriptions",
+        "tier",
         "transactions",
         "waiters",
     )
@@ -86,6 +92,8 @@ class Leadership(Role[int]):
         """By follower id."""
         self.machines: list[StateMachine] = []
         self.guard: AppendGuard | None = None
+        self.tier: LeaderTier | None = None
+        self._start_committed: Signal | None = None
         self.transactions = LedTransactions(self)
         failpoint("replication.lead.before_epoch")
         # Even though nothing is written yet, so that a follower that saw a later epoch finds where to cut.
@@ -128,6 +136,7 @@ class Leadership(Role[int]):
         they may yet survive, so that their outcome is unknown, and no definite refusal (P9).
         """
         self.is_over = True
+        self.on_remote_log()
         refusal: LogClusterError
         if isinstance(successor, Leadership):
             refusal = FencedLeaderEpoch(leader_epoch=successor.leader_epoch)
@@ -165,6 +174,7 @@ class Leadership(Role[int]):
             NotEnoughReplicas: `acks_all`, and the in-sync set is below its minimum; nothing was written.
             DiskFull, LeaderNotAvailable: see `_refuse_full`; nothing was written.
             QueueFull, LeaderNotAvailable: `guard` refused the batch; nothing was written.
+            TopicReadOnly: the topic belongs to a standby; nothing was written.
             StorageFailure: the disk failed; the outcome is unknown and the log directory stops.
         """
         (outcome,) = self.append_all(((batch, header),), acks_all=acks_all)
@@ -234,6 +244,7 @@ class Leadership(Role[int]):
         """
         space = self.replica.space
         try:
+            self.replica.check_writable()
             if space is not None and space.room >= _FULL:
                 self._refuse_full()
             if acks_all:
@@ -253,6 +264,7 @@ class Leadership(Role[int]):
         try:
             if self.is_over:
                 raise self._over()
+            replica.check_writable()
             size_bytes = sum([len(batch) for batch, _ in batches])
             if replica.space is not None and replica.space.take(size_bytes) >= _FULL:
                 self._refuse_full()
@@ -399,10 +411,38 @@ class Leadership(Role[int]):
                 last_stable_offset=stable_offset,
             )
         probe("broker.records.deleted")
-        replica.log.advance_log_start(offset)
+        if replica.is_tiered:
+            replica.hide_below(offset)
+            if self.tier is not None:
+                self.tier.check()
+        else:
+            replica.log.advance_log_start(offset)
+            self.announce_log_start()
+        return replica.start_offset
+
+    def announce_log_start(self) -> None:
+        """Tell the followers that the local log starts later."""
         for subscription in self.subscriptions.values():
             subscription.on_append()
-        return replica.log.log_start_offset
+
+    async def when_start_committed(self, timeout_ms: int = START_COMMIT_TIMEOUT_MS) -> None:
+        """Wait until the deletions so far are in the metadata. Returns at once unless the partition is tiered.
+
+        Raises:
+            Disconnected, RequestTimedOut: the deletion may or may not last.
+        """
+        replica = self.replica
+        offset = replica.hidden_offset
+        signal = self._start_committed = self._start_committed or Signal()
+        await signal.until(lambda: self.is_over or replica.remote.start_offset >= offset, timeout_ms)
+        if replica.remote.start_offset < offset:
+            error = Disconnected if self.is_over else RequestTimedOut
+            raise error("the controller has not committed the new start offset of the partition")
+
+    def on_remote_log(self) -> None:
+        """See `Role`."""
+        if self._start_committed is not None:
+            self._start_committed.notify()
 
     # -- committing ----------------------------------------------------------------------------------------------
 

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
 
+from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.errors import LogClusterError
 from logcluster.record.header import NewBatch
 from logcluster.runtime.clock import Clock
+from logcluster.storage.batch_scan import LogRead
+from logcluster.storage.timestamp_search import TimestampOffset
 
 if TYPE_CHECKING:
     from logcluster.broker.replication.following import Following
     from logcluster.broker.replication.leadership import Leadership
     from logcluster.broker.replication.partition import Partition
+    from logcluster.broker.replication.replica import Replica
+
+Value = TypeVar("Value")
+ReplicaRead: TypeAlias = tuple[LogRead, Sequence[AbortedTransaction]]
+"""Whole batches, and the aborted transactions that overlap them. A plain tuple, because every fetch creates one."""
 
 
 class PartitionHost(Protocol):
@@ -63,6 +72,36 @@ class StateMachine(Protocol):
 
     def end(self, error: LogClusterError) -> None:
         """The leadership is over, and this with it; `error` is for whoever waits."""
+
+
+class LeaderTier(StateMachine, Protocol):
+    """Tiered storage, as the leadership of a tiered partition sees it."""
+
+    def check(self) -> None:
+        """Start whatever work is due. Does not wait."""
+
+    def may_skip_uploaded(self, follower_id: int) -> bool:
+        """Whether this follower can rely on the object store for the uploaded records."""
+
+
+class RemoteReads(Protocol):
+    """Reads records from the object store. Its methods raise `RemoteStorageUnavailable` or `RemoteDataDamaged`."""
+
+    def read_cached(
+        self, replica: Replica, offset: int, *, size_bytes_max: int, end_offset: int, finds_aborted: bool
+    ) -> ReplicaRead | None:
+        """As `reads.read_cached`, for a readable offset below the local log. None starts a load in the background."""
+
+    def wake_on_load(self, woken: asyncio.Future[None]) -> None:
+        """Complete the future when the next load ends. A load may still wait for memory, so use a timeout too."""
+
+    async def wait_for(self, attempt: Callable[[], Value | None]) -> Value:
+        """Repeat a read as loads end, until it has a result. Cancellation: the loads continue."""
+
+    async def find_timestamp(
+        self, replica: Replica, timestamp_ms: int | None, offsets: range
+    ) -> TimestampOffset | None:
+        """Find the first record with at least this timestamp, or with the largest one if it is None."""
 
 
 class LeaderStream(Protocol):

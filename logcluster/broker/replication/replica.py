@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 
+from logcluster.broker.replication.ports import RemoteReads
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
@@ -18,6 +19,8 @@ from logcluster.model.errors import TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
+from logcluster.model.standby_errors import read_only_error
+from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import read_marker
 from logcluster.record.header import TRANSACTIONAL_FLAG
@@ -39,6 +42,7 @@ class Replica:
         "appended_size_bytes",
         "clock",
         "config",
+        "hidden_offset",
         "high_watermark",
         "index",
         "initial_end_offset",
@@ -48,6 +52,8 @@ class Replica:
         "log",
         "producers",
         "readers",
+        "remote",
+        "remote_reads",
         "replicated_record_count",
         "replicated_size_bytes",
         "space",
@@ -85,6 +91,11 @@ class Replica:
         self.replicated_record_count = self.replicated_size_bytes = 0
         self.space = None if is_internal(self.topic) else log.space
         """What users' records have to leave free; None: all of it is there for this topic."""
+        self.remote = NO_REMOTE_LOG
+        """The committed state of the partition's records in the object store."""
+        self.remote_reads: RemoteReads | None = None
+        self.hidden_offset = 0
+        """`remote.start_offset`, or a higher offset that waits for its commit. No record below it is served."""
         self._on_dirty = on_dirty
         self.set_config(config)
         log.on_roll = self._on_roll
@@ -102,6 +113,37 @@ class Replica:
         """What this replica counts as held: the flushed offset with `flush.mode=sync`, else the log end."""
         return self.log.flushed_offset if self.is_synced_before_report else self.log.log_end_offset
 
+    @property
+    def start_offset(self) -> int:
+        """The first readable offset. `log.log_start_offset` is only the first one on the local disk."""
+        hidden_offset, local_offset = self.hidden_offset, self.log.log_start_offset
+        return hidden_offset if hidden_offset > local_offset or hidden_offset < self.remote.end_offset else local_offset
+
+    @property
+    def is_tiered(self) -> bool:
+        """Whether records are, or will be, in the object store. Only the leader's tier deletes records then."""
+        return self.config.remote_storage_enable or self.remote.has_records
+
+    def set_remote(self, remote: RemoteLog) -> None:
+        """Learn a committed state. The controller's responses and the metadata may arrive in either order."""
+        self.remote = self.remote.merge(remote)
+        self.hide_below(self.remote.start_offset)
+
+    def hide_below(self, offset: int) -> None:
+        self.hidden_offset = max(self.hidden_offset, offset)
+
+    def contradicts_remote(self) -> bool:
+        """Whether this log lacks, or differs from, the last record that the remote log covers.
+
+        That takes an unclean election, or the loss of unsynced records on all replicas.
+        """
+        remote, log = self.remote, self.log
+        if log.log_end_offset < remote.covered_offset:
+            return True
+        if not remote.has_records or log.log_start_offset >= remote.end_offset or remote.last_leader_epoch < 0:
+            return False
+        return log.leader_epochs.epoch_at(remote.end_offset - 1) != remote.last_leader_epoch
+
     def set_config(self, config: TopicConfig) -> None:
         """Take over the topic's settings; a changed flush mode counts from the next report on."""
         self.config = config
@@ -114,6 +156,11 @@ class Replica:
         """Raise `TopicBeingRestored` while the topic is incomplete, and only its restore may use it."""
         if self.config.restore_id:
             raise TopicBeingRestored(f"topic {self.topic!r} is being restored from a backup", topic=self.topic)
+
+    def check_writable(self) -> None:
+        """Raise `TopicReadOnly` while the topic belongs to a standby, and only its follower may change it."""
+        if self.config.standby_source:
+            raise read_only_error(self.topic)
 
     def mark_dirty(self) -> None:
         """There is something to flush."""
@@ -211,6 +258,7 @@ class Replica:
     def _after_truncation(self, log_end_offset: int) -> None:
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)
         self.log.high_watermark = self.high_watermark
+        self.hidden_offset = max(min(self.hidden_offset, log_end_offset), self.remote.start_offset)
         if self.producers.must_rebuild_after_truncation(log_end_offset) or self.log.log_start_offset == log_end_offset:
             probe("producer.state.rebuilt_after_truncation")
             failpoint("replication.follower.before_producers_rebuilt")

@@ -24,6 +24,7 @@ from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.removals import ReplicaRemovals
+from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.broker.replication.role_events import log_directory_failed, log_disk_room
 from logcluster.broker.replication.streams import LeaderStreams
@@ -248,7 +249,17 @@ class ReplicaManager:
             release: see `ReplicaUpkeep.release`.
         """
         self._upkeep.release = release
-        return lambda partition: self._upkeep.apply_retention_to(partition, wall_ms=self.clock.now_ms())
+        return self._apply_retention_to
+
+    def _apply_retention_to(self, partition: Partition) -> None:
+        self._upkeep.apply_retention_to(partition, wall_ms=self.clock.now_ms())
+        if (leadership := partition.leadership) is not None and leadership.tier is not None:
+            leadership.tier.check()
+
+    def release_for_retention(self, replica: Replica, offset: int) -> int:
+        """See `ReplicaUpkeep.released_offset`."""
+        partition = self.hosted.by_id.get(replica.topic_id_partition)
+        return 0 if partition is None else self._upkeep.released_offset(partition, offset)
 
     def note_trimmed(self, key: TopicIdPartition) -> None:
         """See `ReplicaUpkeep.note_trimmed`."""
@@ -263,6 +274,7 @@ class ReplicaManager:
         """
         leadership = self.hosted.partition(topic, index).require_leader()
         leadership.replica.check_not_restoring()
+        leadership.replica.check_writable()
         return leadership.delete_records(before_offset)
 
     def open_feed(

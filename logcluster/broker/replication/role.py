@@ -38,6 +38,9 @@ class Role(Generic[_Known_co]):
     def on_config(self) -> None:
         """The topic's settings have changed."""
 
+    def on_remote_log(self) -> None:
+        """The committed state of the records in the object store has changed."""
+
     def on_flushed(self) -> None:
         """More of the log is on disk."""
 

@@ -31,7 +31,7 @@ from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.copies import copy_throttle
 from logcluster.core.replication.in_sync import LeaderSettings
-from logcluster.model.errors import CorruptLog, Disconnected, LogClusterError, StorageFailure
+from logcluster.model.errors import CorruptLog, Disconnected, DiskFull, LogClusterError, StorageFailure
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
@@ -116,11 +116,7 @@ class RoleChanges:
         if self._has_stopped:
             self.taken = image
             return
-        for topic in delta.removed_topics:
-            self._hosted.hide_topic(topic)
-            self._later["removed", topic.topic_id] = self._hosted.delete_topic(topic)
-        for topic_id in delta.config_changed_topic_ids:
-            self._later["config", topic_id] = self._hosted.set_config(topic_id)
+        self._change_topics(delta)
         self._events.begin(before, image, len(delta.changed_partitions))
         for registration in delta.changed_partitions:
             self._note_due(registration)
@@ -133,6 +129,15 @@ class RoleChanges:
             self._is_behind = True
         if self._has_work:
             self._wake()
+
+    def _change_topics(self, delta: MetadataDelta) -> None:
+        for topic in delta.removed_topics:
+            self._hosted.hide_topic(topic)
+            self._later["removed", topic.topic_id] = self._hosted.delete_topic(topic)
+        for topic_id in delta.config_changed_topic_ids:
+            self._later["config", topic_id] = self._hosted.set_config(topic_id)
+        for key in delta.changed_remote_logs:
+            self._hosted.update_remote_log(key)
 
     @property
     def is_live(self) -> bool:
@@ -211,7 +216,7 @@ class RoleChanges:
         except CorruptLog as error:
             self._events.not_taken(registration, error)
             self._damaged.note(registration)
-        except StorageFailure as error:
+        except (StorageFailure, DiskFull) as error:
             self._events.not_taken(registration, error)
 
     def _take_role(self, registration: PartitionRegistration) -> None:
@@ -246,6 +251,9 @@ class RoleChanges:
         if known_epoch is not None and registration.leader_epoch < known_epoch:
             probe("broker.metadata.older_leader_epoch_ignored")
         elif registration.leader_id == self._broker_id:
+            if ("config", topic.topic_id) in self._later:
+                # A new leader must not accept writes to a topic that its predecessor has reported as read-only.
+                self._hosted.catch_up_config(partition, topic)
             self._lead(partition, registration)
         elif registration.leader_id is None:
             partition.stand_by(None, registration.leader_epoch)
@@ -291,6 +299,8 @@ class RoleChanges:
             log.error("leading_twice_refused", partition=str(partition.topic_partition), leader_epoch=epoch)
             partition.stand_by(None, epoch)
             return
+        if is_new and partition.replica.contradicts_remote():
+            self._continue_after_remote(partition)
         settings = LeaderSettings(
             local_broker_id=self._broker_id,
             local_broker_epoch=self._broker_epoch() or 0,
@@ -305,6 +315,15 @@ class RoleChanges:
         else:
             self._events.led_on(leadership, in_sync_before)
         self._isr_updates.request(leadership)
+
+    def _continue_after_remote(self, partition: Partition) -> None:
+        """The object store has committed records that this log lacks, so their offsets must not be used again."""
+        probe("tiering.leader.restarted_after_remote")
+        offset = partition.replica.remote.covered_offset
+        name, end_offset = str(partition.topic_partition), partition.log.log_end_offset
+        log.warning("log_restarted_after_remote", partition=name, from_offset=end_offset, to_offset=offset)
+        partition.stand_by(self._broker_id, partition.role.leader_epoch)
+        partition.replica.restart_at(offset)
 
     def _look_for_newcomers(self) -> Iterator[int]:
         """A broker became active or not: replicas may join that could not, and others are waited for no longer."""

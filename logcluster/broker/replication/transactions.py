@@ -18,6 +18,7 @@ from logcluster.model.probes import probe
 from logcluster.model.transactions import Outcome
 from logcluster.record.batch import BatchHeader, read_header
 from logcluster.record.control import ControlRecord, ControlType, build_control_batch, read_marker
+from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN
 from logcluster.runtime.failpoints import failpoint
 
 if TYPE_CHECKING:
@@ -62,6 +63,12 @@ class LedTransactions:
         """Whether a transaction has records here, and no marker yet."""
         transaction = self._leadership.replica.producers.transactions.open.get(producer_id)
         return transaction is not None and transaction.producer_epoch == producer_epoch
+
+    @property
+    def own_open_count(self) -> int:
+        """The number of open transactions of this cluster's producers, as opposed to those in copied batches."""
+        opened = self._leadership.replica.producers.transactions.open
+        return sum(producer_id < RESTORED_PRODUCER_ID_MIN for producer_id in opened)
 
     def ask(self, header: BatchHeader, *, is_announced: bool = False) -> Enrolment:
         """The coordinator is about to be asked; `grant` the enrolment when it has said yes.
@@ -118,10 +125,12 @@ class LedTransactions:
         """Write a marker; returns the offset below which all must be committed before that counts.
 
         It is written also where nothing of the transaction is, because something may be on its way; once only. It needs
-        next to no room, and lets readers and the cleaning of logs go on, so it is written on a full disk, too.
+        next to no room, and lets readers and the cleaning of logs go on, so it is written on a full disk, too. A
+        read-only topic gets only the markers of transactions that were open in its log when it became read-only.
 
         Raises:
             TransactionCoordinatorFenced: a later coordinator has written markers for the producer.
+            TopicReadOnly: the transaction was copied from a standby's source, which decides its outcome.
             NotLeaderOrFollower, DiskFull, LeaderNotAvailable, StorageFailure: see `Leadership.append`.
         """
         leadership = self._leadership
@@ -130,6 +139,8 @@ class LedTransactions:
             raise NotLeaderOrFollower("the leader has changed", topic=replica.topic, partition=replica.index)
         replica.check_not_restoring()  # the marker would take the offset of a restored record
         producer_id, marker_epoch = end.producer_id, end.producer_epoch + (end.number is None)
+        if producer_id >= RESTORED_PRODUCER_ID_MIN:
+            replica.check_writable()
         entry = replica.producers.get(producer_id)
         if entry is not None:
             if end.coordinator_epoch < entry.coordinator_epoch:
@@ -147,6 +158,11 @@ class LedTransactions:
                 # This epoch was opened here by this very marker, or by a later transaction, which had to wait for it.
                 probe("transactions.marker_repeated")
                 return replica.log.log_end_offset
+        if replica.config.standby_source and producer_id not in replica.producers.transactions.open:
+            # No marker is needed, but a late batch must not open the transaction if the topic becomes writable again.
+            self._enrolments.end(producer_id, marker_epoch, -1 if end.number is None else end.number)
+            self._enrolments.forget(producer_id, below_epoch=marker_epoch)
+            return replica.log.log_end_offset
         failpoint("transactions.before_marker")
         return self._write_marker(end, marker_epoch)
 

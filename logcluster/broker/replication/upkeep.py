@@ -39,6 +39,7 @@ QUEUES_CHECK_MS: Final = 1_000
 """Queues of the kernel that nobody has used for so long are given back: see `FileSyncer.release_unused`."""
 TRASH_DELAY_MS: Final = 60_000
 """Renamed files stay this long, so that readers that opened them can finish; not when the disk is short of room."""
+AT_ONCE: Final = 0
 SPACE_CHECK_MS: Final = 1_000
 """Others write to the disk, too. While it is short of room, every turn looks."""
 TRIMMED_PER_TURN: Final = 5
@@ -130,6 +131,8 @@ class ReplicaUpkeep:
             if self._trimmed:
                 self._delete_trimmed()
             await self.look_at_space(now_ms)
+            if self._trash and self._trash[-1][0] == AT_ONCE:
+                await self._empty_trash(now_ms)
             if now_ms >= next_in_sync_ms:
                 next_in_sync_ms = now_ms + settings.in_sync_check_interval_ms
                 self._unchecked = self._unchecked or list(self._hosted.led())
@@ -249,22 +252,30 @@ class ReplicaUpkeep:
         self._collect_trash(now_ms)
 
     def apply_retention_to(self, partition: Partition, *, wall_ms: int) -> None:
-        """Delete old segments of one partition."""
+        """Delete old segments of one partition. Of a tiered one, only those that its leader has given up."""
         log = partition.log
         failpoint("replication.upkeep.before_retention")
-        release = self.release
-        if release is not None and self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
-            release = None
+        is_tiered = partition.replica.is_tiered
         try:
             log.apply_retention(
                 wall_ms,
                 high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
-                retention_ms=log.config.retention_ms,
-                retention_bytes=log.config.retention_bytes,
-                release=None if release is None else partial(release, partition),
+                retention_ms=None if is_tiered else log.config.retention_ms,
+                retention_bytes=None if is_tiered else log.config.retention_bytes,
+                release=partial(self.released_offset, partition),
             )
         except LogClusterError:
             return  # the directory has stopped, and says so itself
+        if is_tiered and (paths := log.take_trash()):
+            self._trash.append(
+                (AT_ONCE, paths)
+            )  # a minute of uploaded segments could be many times the local retention
+
+    def released_offset(self, partition: Partition, offset: int) -> int:
+        """The offset below which retention may delete records now, given the one below which it wants to."""
+        if self.release is None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
+            return offset
+        return self.release(partition, offset)
 
     def _collect_trash(self, now_ms: int) -> None:
         paths = self._log_manager.collect_trash()

@@ -11,6 +11,9 @@ A consumer with a rack may be redirected to a follower (`replication.follower_re
 limits to its own high watermark. It never reports a range error or a divergence, because a consumer moves its position
 on those: it sends the consumer back to the leader.
 
+Records in the object store are loaded in the background. The fetch waits for them as for new records, so they never
+delay its other partitions.
+
 Source: KIP-320 (epochs), KIP-207, KIP-392 (followers).
 """
 
@@ -26,10 +29,8 @@ from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.replication.reads import (
-    read_batches,
-    read_cached,
-)
+from logcluster.broker.replication.ports import RemoteReads
+from logcluster.broker.replication.reads import read_cached, read_local, remote_source
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
 from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
@@ -43,6 +44,7 @@ from logcluster.model.errors import (
     NotLeaderOrFollower,
     OffsetNotAvailable,
     OffsetOutOfRange,
+    RemoteStorageUnavailable,
     UnknownLeaderEpoch,
 )
 from logcluster.model.limits import (
@@ -63,6 +65,10 @@ ENDED_PER_S: Final = 5_000
 """Waits that `end_some_waits` ends."""
 FOLLOWER_RECHECK_MS: Final = 500
 """How often a fetch that waits at a follower checks that the follower may still serve it."""
+LOAD_RECHECK_MS: Final = 100
+"""How often a fetch that waits for the object store asks again, in case its load had to wait for memory."""
+LOAD_WAIT_MS: Final = 3_000
+"""How long a fetch without a wait time waits for the object store, if it has no other records."""
 
 
 class FetchPartition(NamedTuple):
@@ -188,11 +194,14 @@ class FetchHandler:
         """
         sizes = size_bytes_min, size_bytes_max, size_bytes_default
         wait_ms = min(wait_ms_max, DEADLINE_MS_MAX)
-        if wait_ms <= 0:
+        is_immediate = wait_ms <= 0
+        if is_immediate:
             budget = _Budget(*sizes, as_records=as_records)
             parts, _ = await self._read_all(caller, items, budget, write)
-            self._count(budget)
-            return parts
+            if budget.loading is None or not budget.is_untouched:
+                self._count(budget)
+                return parts
+            wait_ms, sizes = LOAD_WAIT_MS, (1, size_bytes_max, size_bytes_default)
         deadline_ms = self._clock.monotonic_ms() + wait_ms
         ends = self._ends if may_end else None
         loop = asyncio.get_running_loop()
@@ -203,13 +212,19 @@ class FetchHandler:
             try:
                 await self._watch(items, woken, watched)
                 budget = _Budget(*sizes, as_records=as_records)
+                # Such a client would take an empty response for the end of the partition.
+                budget.may_load = not is_immediate or self._clock.monotonic_ms() < deadline_ms
                 parts, is_complete = await self._read_all(caller, items, budget, write)
                 remaining_ms = deadline_ms - self._clock.monotonic_ms()
-                if is_complete or remaining_ms <= 0 or self._is_ending or ends not in {None, self._ends}:
+                is_late = remaining_ms <= 0 and not (is_immediate and budget.may_load)
+                if is_complete or is_late or self._is_ending or ends not in {None, self._ends}:
                     self._count(budget)
                     return parts
                 if budget.has_follower:
                     remaining_ms = min(remaining_ms, FOLLOWER_RECHECK_MS)
+                if budget.loading is not None:
+                    budget.loading.wake_on_load(woken)
+                    remaining_ms = min(remaining_ms, LOAD_RECHECK_MS)
                 timer = loop.call_later(remaining_ms / 1000, _wake, woken)
                 self._waiting[woken] = may_end
                 await woken
@@ -335,6 +350,9 @@ class FetchHandler:
             OffsetNotAvailable: this log does not have the position. The leader's log may have it.
         """
         log, last_epoch = partition.log, item.last_fetched_epoch
+        if remote_source(partition.replica, item.fetch_offset) is not None:
+            following.report_range()
+            raise _not_available(item)  # only the leader knows which objects are current
         if last_epoch is not None and (
             last_epoch > following.leader_epoch
             or log.leader_epochs.divergence(
@@ -358,22 +376,28 @@ class FetchHandler:
     ) -> int:
         """Add records to `fetched`, and return their size. Raises like `_read_within`."""
         role = partition.role
-        log, offset, is_committed_only = partition.log, item.fetch_offset, item.is_committed_only
+        replica, offset, is_committed_only = partition.replica, item.fetch_offset, item.is_committed_only
         size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
-        read, fetched.aborted = read_cached(
-            log, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=is_committed_only
-        ) or await read_batches(
-            log,
-            offset,
-            self._disk,
-            size_bytes_max=size_bytes_max,
-            end_offset=end_offset,
-            finds_aborted=is_committed_only,
+        found = read_cached(
+            replica, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=is_committed_only
         )
+        if found is None and offset >= replica.log.log_start_offset:
+            found = await read_local(
+                replica,
+                offset,
+                self._disk,
+                size_bytes_max=size_bytes_max,
+                end_offset=end_offset,
+                finds_aborted=is_committed_only,
+            )
         if partition.role is not role:
             probe("fetch.leader_changed_while_reading")
             raise NotLeaderOrFollower(leader_id=partition.leader_id, leader_epoch=partition.leader_epoch)
+        if found is None:
+            budget.wait_for_load(replica.remote_reads)
+            return 0
+        read, fetched.aborted = found
         if not read.data:
             return 0
         if budget.is_of_records:
@@ -402,7 +426,7 @@ class FetchHandler:
         self.errors[type(error).__name__] += 1
         refused = FetchedPartition(item.topic, item.partition, error=error)
         if isinstance(error, OffsetOutOfRange):
-            refused.log_start_offset = self._partitions.partition(item.topic, item.partition).log.log_start_offset
+            refused.log_start_offset = self._partitions.partition(item.topic, item.partition).replica.start_offset
         return refused
 
 
@@ -414,7 +438,7 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
         item.fetch_offset,
         partition.high_watermark,
         partition.replica.last_stable_offset,
-        partition.log.log_start_offset,
+        partition.replica.start_offset,
     )
 
 
@@ -470,6 +494,8 @@ class _Budget:
         "has_follower",
         "is_of_records",
         "is_untouched",
+        "loading",
+        "may_load",
         "room",
         "size_bytes_min",
     )
@@ -483,9 +509,17 @@ class _Budget:
         self.has_follower = False
         """Whether any partition was read as a follower."""
         self.follower_size_bytes = 0
+        self.loading: RemoteReads | None = None
+        """Set if the records of any partition are being loaded from the object store."""
+        self.may_load = True
         if as_records:
             self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
             self.first_size_bytes_max = min(self.first_size_bytes_max, BATCH_SIZE_BYTES_MAX)
+
+    def wait_for_load(self, remote_reads: RemoteReads | None) -> None:
+        if not self.may_load:
+            raise RemoteStorageUnavailable(f"the object store has not responded for {LOAD_WAIT_MS} ms")
+        self.loading = remote_reads
 
     def take(self, size_bytes: int) -> None:
         """An answer of this size is told."""

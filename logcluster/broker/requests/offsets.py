@@ -71,7 +71,7 @@ class OffsetRequests:
         log = partition.log
         timestamp_ms: int | None = None
         if wanted is Position.EARLIEST:
-            offset = log.log_start_offset
+            offset = partition.replica.start_offset
         elif wanted is Position.LATEST:
             offset = leadership.state.latest_offset()
             if is_committed_only:
@@ -87,6 +87,8 @@ class OffsetRequests:
                     raise OffsetNotAvailable(high_watermark=partition.high_watermark)
                 return FoundOffset()
             offset, timestamp_ms = found
+        if offset < log.log_start_offset:
+            return FoundOffset(offset, timestamp_ms)  # the epoch history covers only the local log
         epoch = log.leader_epochs.epoch_at(offset)
         return FoundOffset(offset, timestamp_ms, leadership.leader_epoch if epoch is None else epoch)
 

@@ -106,7 +106,7 @@ class FollowerState:
         if log_end_offset > leader_log_end_offset:
             probe("replication.follower.truncated_beyond_leader_end")
             return self._truncate(leader_log_end_offset)
-        if log_end_offset < leader_log_start_offset:
+        if log_end_offset <= leader_log_start_offset:
             probe("replication.follower.restarted_at_leader_start")
             return Restart(offset=leader_log_start_offset)
         return AskAgain()

@@ -18,7 +18,7 @@ ABLATIONS: Final = (
         source="Kafka's replication design; Redpanda #14794, #15330",
         expected=frozenset({"G1a", "G1c-realtime", "nonmonotonic-poll", "phantom"}) | LOSS,
         profile="failover",
-        patch=Patch(Edit(FetchHandler._read_records, "else fetched.high_watermark", "else log.log_end_offset")),
+        patch=Patch(Edit(FetchHandler._read_records, "else fetched.high_watermark", "else replica.log.log_end_offset")),
     ),
     Ablation(
         name="follower-reads-below-high-watermark",

@@ -156,7 +156,7 @@ ABLATIONS: Final = (
             "few runs put a wrong timestamp on records that expire within the run; the scenario `clock-ahead` forces it"
         ),
         patch=Patch(
-            Edit(log_retention._newest_ms, "if is_plausible(segments[0].max_timestamp_ms, now_ms):", "if True:")
+            Edit(log_retention.newest_ms, "if is_plausible(segments[0].max_timestamp_ms, now_ms):", "if True:")
         ),
     ),
 )

@@ -1,0 +1,116 @@
+"""A cache of immutable values from the object store, which loads them in the background within a memory budget."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from logcluster.model.errors import LogClusterError
+from logcluster.runtime.clock import Clock
+from logcluster.runtime.scope import TaskScope
+
+Value = TypeVar("Value")
+UNUSED_MS: Final = 5_000
+"""How long a loaded value is protected from eviction while it waits for its reader."""
+ERROR_MS: Final = 1_000
+"""How long an error is repeated instead of the load, so that readers that do not wait see it too."""
+
+
+@dataclass(slots=True)
+class _Entry:
+    size_bytes: int
+    value: Any = None
+    error: LogClusterError | None = None
+    loaded_ms: int | None = None
+    is_reported: bool = False
+
+
+class LoadingCache:
+    """Values by key. Those that were used are evicted first, the least recently used one first.
+
+    A load starts only if its value fits beside those that nobody has used yet. Otherwise, many readers would evict each
+    other's values before using them. One value is always admitted, whatever its size.
+
+    Args:
+        on_loaded: called when a load has ended.
+    """
+
+    def __init__(self, size_bytes_max: int, *, clock: Clock, scope: TaskScope, on_loaded: Callable[[], None]) -> None:
+        self.size_bytes = 0
+        self._size_bytes_max = size_bytes_max
+        self._clock = clock
+        self._scope = scope
+        self._on_loaded = on_loaded
+        self._used: dict[Hashable, _Entry] = {}
+        self._unused: dict[Hashable, _Entry] = {}
+        self._unused_size_bytes = 0
+
+    def get(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[Value]]) -> Value | None:
+        """Return the value. If it is not loaded yet, start loading it if there is room, and return None.
+
+        Raises:
+            LogClusterError: the latest load failed.
+        """
+        entry = self._used.get(key) or self._unused.get(key)
+        if entry is not None and entry.error is not None and self._is_outdated(entry):
+            self._remove(key)
+            entry = None
+        if entry is None:
+            self._start(key, size_bytes, load, unused_size_bytes_max=self._size_bytes_max)
+            return None
+        if entry.loaded_ms is None:
+            return None
+        self._remove(key)
+        self._add_used(key, entry)
+        if entry.error is not None:
+            entry.is_reported = True
+            raise entry.error.with_traceback(None)
+        value: Value = entry.value
+        return value
+
+    def prefetch(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]]) -> None:
+        """Start loading a value that may be needed soon. Half of the budget is left for values that are needed now."""
+        if key not in self._used and key not in self._unused:
+            self._start(key, size_bytes, load, unused_size_bytes_max=self._size_bytes_max // 2)
+
+    def _is_outdated(self, entry: _Entry) -> bool:
+        assert entry.loaded_ms is not None
+        return self._clock.monotonic_ms() - entry.loaded_ms >= (ERROR_MS if entry.is_reported else UNUSED_MS)
+
+    def _start(
+        self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]], *, unused_size_bytes_max: int
+    ) -> None:
+        if self._unused_size_bytes + size_bytes > unused_size_bytes_max:
+            for abandoned, entry in list(self._unused.items()):
+                if entry.loaded_ms is not None and self._is_outdated(entry):
+                    self._remove(abandoned)
+        if self._scope.is_closed or (self._unused and self._unused_size_bytes + size_bytes > unused_size_bytes_max):
+            return
+        while self._used and self.size_bytes + size_bytes > self._size_bytes_max:
+            self._remove(next(iter(self._used)))
+        entry = self._unused[key] = _Entry(size_bytes)
+        self.size_bytes += size_bytes
+        self._unused_size_bytes += size_bytes
+        self._scope.spawn(self._load(key, entry, load), name="load")
+
+    async def _load(self, key: Hashable, entry: _Entry, load: Callable[[], Awaitable[object]]) -> None:
+        try:
+            entry.value = await load()
+        except LogClusterError as error:
+            entry.error = error
+            self._remove(key)  # an error must not keep other values from loading
+            self._add_used(key, entry)
+        entry.loaded_ms = self._clock.monotonic_ms()
+        self._on_loaded()
+
+    def _add_used(self, key: Hashable, entry: _Entry) -> None:
+        self._used[key] = entry
+        self.size_bytes += entry.size_bytes
+
+    def _remove(self, key: Hashable) -> None:
+        entry = self._used.pop(key, None)
+        if entry is None:
+            entry = self._unused.pop(key)
+            self._unused_size_bytes -= entry.size_bytes
+        self.size_bytes -= entry.size_bytes

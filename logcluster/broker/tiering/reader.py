@@ -1,0 +1,183 @@
+"""Reads records that are only in the object store, for the leader of their partition.
+
+A read finds its block through the manifest, a page and the segment's index. All four are immutable and have unique
+names, so the caches need no invalidation: each attempt starts from the partition's committed state, which decides what
+is readable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from operator import attrgetter
+from typing import Final, TypeVar
+
+from logcluster.broker.replication.ports import ReplicaRead
+from logcluster.broker.replication.replica import Replica
+from logcluster.broker.tiering.cache import LoadingCache
+from logcluster.broker.tiering.status import TieringStatus
+from logcluster.broker.tiering.timestamps import RemoteTimestamps
+from logcluster.core.tiering.blocks import Block, BlockEntry, damaged
+from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing, count_below
+from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
+from logcluster.objects.remote_partition import RemotePartition
+from logcluster.runtime.clock import Clock
+from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.wakeups import resolve
+from logcluster.storage.batch_scan import LogRead, take_batches
+from logcluster.storage.timestamp_search import TimestampOffset
+
+Value = TypeVar("Value")
+BLOCKS_AHEAD: Final = 8
+RETRY_MS: Final = 100
+"""How often a reader asks again while the cache has no room for its load."""
+WAIT_MS_MAX: Final = 60_000
+_EXTENT_SIZE_BYTES: Final = 450
+_INDEX_EXPANSION: Final = 12
+"""Estimates of the memory of parsed objects: per extent, and per byte of an index."""
+
+
+class RemoteReader:
+    """Implements `RemoteReads`.
+
+    Args:
+        folder_of: returns a partition's folder. Raises `RemoteStorageUnavailable` if this broker has no store.
+    """
+
+    def __init__(
+        self,
+        folder_of: Callable[[Replica], RemotePartition],
+        status: TieringStatus,
+        *,
+        cache_bytes_max: int,
+        clock: Clock,
+        disk: DiskExecutor,
+        scope: TaskScope,
+    ) -> None:
+        self._disk = disk
+        self._folder_of = folder_of
+        self._status = status
+        self._clock = clock
+        self._waiters: list[asyncio.Future[None]] = []
+        # Separate budgets, so that blocks never displace the indexes through which their readers find them.
+        self._indexes = LoadingCache(cache_bytes_max // 8, clock=clock, scope=scope, on_loaded=self._wake)
+        self._blocks = LoadingCache(cache_bytes_max * 7 // 8, clock=clock, scope=scope, on_loaded=self._wake)
+
+    @property
+    def cache_bytes(self) -> int:
+        return self._indexes.size_bytes + self._blocks.size_bytes
+
+    def read_cached(
+        self, replica: Replica, offset: int, *, size_bytes_max: int, end_offset: int, finds_aborted: bool
+    ) -> ReplicaRead | None:
+        if offset >= end_offset:
+            return LogRead(b"", offset, False), ()
+        try:
+            found = self._locate(replica, offset)
+            if found is None:
+                return None
+            segment, entry = found
+            block = self._blocks.get(*self._block_load(replica, segment, entry))
+        except LogClusterError as error:
+            self._status.failed(replica.topic_partition, "read", error, self._clock.monotonic_ms())
+            raise
+        if block is None:
+            return None
+        self._status.succeeded(replica.topic_partition, "read")
+        data, next_offset = block.batches, entry.next_offset
+        if offset > entry.base_offset or len(data) > size_bytes_max or next_offset > end_offset:
+            data, next_offset = take_batches(data, offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
+        if next_offset == entry.next_offset:
+            self._read_ahead(replica, next_offset)
+        return LogRead(data, next_offset, False), block.aborted_between(offset, next_offset) if finds_aborted else ()
+
+    def wake_on_load(self, woken: asyncio.Future[None]) -> None:
+        self._waiters.append(woken)
+
+    async def wait_for(self, attempt: Callable[[], Value | None]) -> Value:
+        loop = asyncio.get_running_loop()
+        deadline_ms = self._clock.monotonic_ms() + WAIT_MS_MAX
+        while (value := attempt()) is None:
+            if self._clock.monotonic_ms() >= deadline_ms:
+                raise RemoteStorageUnavailable(f"the object store has not responded for {WAIT_MS_MAX // 1000} s")
+            woken: asyncio.Future[None] = loop.create_future()
+            self.wake_on_load(woken)
+            timer = loop.call_later(RETRY_MS / 1000, resolve, woken, None)
+            try:
+                await woken
+            finally:
+                timer.cancel()
+        return value
+
+    async def find_timestamp(
+        self, replica: Replica, timestamp_ms: int | None, offsets: range
+    ) -> TimestampOffset | None:
+        while True:
+            remote, folder = replica.remote, self._folder_of(replica)
+            offsets = range(max(offsets.start, replica.start_offset), offsets.stop)
+            if not (offsets and remote.has_records):
+                return None
+            try:
+                search = RemoteTimestamps(folder, await folder.listing(remote.manifest), offsets, self._disk)
+                if timestamp_ms is None:
+                    return await search.find_newest()
+                return await search.find(timestamp_ms, now_ms=self._clock.now_ms())
+            except LogClusterError as error:
+                if replica.remote.revision == remote.revision:  # otherwise, the object may just have been replaced
+                    self._status.failed(replica.topic_partition, "read", error, self._clock.monotonic_ms())
+                    raise
+
+    def _wake(self) -> None:
+        waiters, self._waiters = self._waiters, []
+        for woken in waiters:
+            resolve(woken, None)
+
+    def _locate(self, replica: Replica, offset: int) -> tuple[Extent, BlockEntry] | None:
+        """Find the block that covers an offset; None while an object on the way is loading."""
+        remote, folder = replica.remote, self._folder_of(replica)
+        if offset >= remote.end_offset:
+            raise damaged(range(remote.end_offset, replica.log.log_start_offset), "they were never uploaded")
+        extent_count = remote.segment_count // PAGE_SEGMENTS + min(remote.segment_count, PAGE_SEGMENTS)
+        listing = self._listing(folder, remote.manifest, extent_count)
+        while listing is not None:
+            extent = listing[count_below(listing, offset)]
+            if offset < extent.base_offset:
+                raise damaged(range(offset, extent.base_offset), "they were never uploaded")
+            if not extent.is_page:
+                size_bytes = extent.index_size_bytes * _INDEX_EXPANSION
+                index = self._indexes.get(folder.path(extent.name), size_bytes, partial(folder.index, extent))
+                if index is None:
+                    return None
+                return extent, index[bisect_right(index, offset, key=attrgetter("next_offset"))]
+            listing = self._listing(folder, extent.name, extent.segment_count)
+        return None
+
+    def _listing(self, folder: RemotePartition, name: str, extent_count: int) -> Listing | None:
+        return self._indexes.get(folder.path(name), extent_count * _EXTENT_SIZE_BYTES, partial(folder.listing, name))
+
+    def _block_load(
+        self, replica: Replica, segment: Extent, entry: BlockEntry
+    ) -> tuple[tuple[str, int], int, Callable[[], Awaitable[Block]]]:
+        """The cache's arguments for a block."""
+        folder = self._folder_of(replica)
+
+        async def load() -> Block:
+            block = await folder.block(segment, entry)
+            self._status.read_bytes += entry.size_bytes
+            return block
+
+        return (folder.path(segment.name), entry.position), entry.size_bytes, load
+
+    def _read_ahead(self, replica: Replica, offset: int) -> None:
+        end_offset = min(replica.remote.end_offset, replica.log.log_start_offset)
+        with suppress(LogClusterError):  # the reader gets the error when it arrives there
+            for _ in range(BLOCKS_AHEAD):
+                found = self._locate(replica, offset) if offset < end_offset else None
+                if found is None:
+                    return
+                self._blocks.prefetch(*self._block_load(replica, *found))
+                offset = found[1].next_offset

@@ -1,0 +1,244 @@
+"""Changes the objects of one partition while this broker leads it: uploads, pruning and sweeps, one at a time.
+
+Invariants: objects are written before the revision that lists them is proposed. An object is deleted only after a
+committed revision has dropped it, or by the rule of `core.tiering.names`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Final
+
+from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.replica import Replica
+from logcluster.broker.replication.replica_manager import ReplicaManager
+from logcluster.broker.tiering import local_log
+from logcluster.broker.tiering.garbage import sweep
+from logcluster.broker.tiering.ports import RemoteLogCommitter, StoreSharing
+from logcluster.broker.tiering.status import TieringStatus
+from logcluster.broker.tiering.upload import OBJECT_SIZE_BYTES, Revision
+from logcluster.core.tiering.manifest import Extent, Listing, count_below, expired_offset
+from logcluster.model.probes import probe
+from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
+from logcluster.objects.remote_partition import RemotePartition
+from logcluster.runtime.entropy import Entropy
+from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.scope import TaskScope
+
+SEGMENTS_PER_REVISION_MAX: Final = 16
+SWEEP_DELAY_MS: Final = 10_000
+"""After an election or a failure. The requests of the earlier attempt have usually ended by then."""
+SWEEP_INTERVAL_MS: Final = 6 * 60 * 60 * 1000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Services:
+    """What the tiered partitions of a broker share.
+
+    Attributes:
+        folder_of: raises `RemoteStorageUnavailable` if this broker has no store.
+        turns: limits how many partitions work on the store at once.
+    """
+
+    replicas: ReplicaManager
+    folder_of: Callable[[Replica], RemotePartition]
+    committer: RemoteLogCommitter
+    sharing: StoreSharing
+    entropy: Entropy
+    status: TieringStatus
+    turns: asyncio.Semaphore
+    scope: TaskScope
+
+
+class RemoteWriter:
+    """The work of one leadership on the store. Its methods raise `LogClusterError`, and can then be repeated."""
+
+    def __init__(self, leadership: Leadership, services: Services) -> None:
+        self._leadership = leadership
+        self._replica = leadership.replica
+        self._services = services
+        self._clock = leadership.replica.clock
+        self._manifest: tuple[str, Listing] = ("", ())
+        self._oldest: Extent | None = None
+        """The first segment of that manifest, so that retention is checked without the store."""
+        self._next_active_upload_ms = 0
+        self._next_sweep_ms = self._clock.monotonic_ms() + SWEEP_DELAY_MS
+
+    @property
+    def has_work(self) -> bool:
+        return self._must_prune() or self._is_sweep_due or self._next_upload() is not None
+
+    async def work(self) -> None:
+        """Do one round of what is due. Cancellation: objects may be left for a sweep."""
+        replica = self._replica
+        if replica.remote == NO_REMOTE_LOG:
+            if self._next_upload() is None:
+                return
+            self._services.folder_of(replica)
+            # From now on every leader sweeps the folder, even if no upload ever succeeds.
+            await self.commit(RemoteLog(revision=1))
+        if self._must_prune():
+            await self._prune()
+        if self._next_upload() is not None:
+            await self._upload()
+        if self._is_sweep_due:
+            await self._sweep()
+
+    def sweep_soon(self) -> None:
+        self._next_sweep_ms = min(self._next_sweep_ms, self._clock.monotonic_ms() + SWEEP_DELAY_MS)
+
+    async def commit(self, proposed: RemoteLog) -> bool:
+        """Commit a state, and return whether its manifest was accepted. An earlier attempt may have won instead."""
+        replica, leadership = self._replica, self._leadership
+        failpoint("tiering.before_commit")
+        committed = await self._services.committer.commit(replica.topic_id_partition, leadership.leader_epoch, proposed)
+        failpoint("tiering.after_commit")
+        replica.set_remote(committed)
+        leadership.on_remote_log()
+        return (committed.revision, committed.manifest) == (proposed.revision, proposed.manifest)
+
+    # -- uploads -----------------------------------------------------------------------------------------------------
+
+    def _next_upload(self, offset: int | None = None) -> local_log.Upload | None:
+        replica = self._replica
+        if not replica.config.remote_storage_enable or replica.config.remote_log_copy_disable:
+            return None
+        return local_log.next_upload(
+            replica,
+            local_log.upload_offset(replica) if offset is None else offset,
+            now_ms=self._clock.now_ms(),
+            may_take_active=self._clock.monotonic_ms() >= self._next_active_upload_ms,
+        )
+
+    async def _upload(self) -> None:
+        replica, status = self._replica, self._services.status
+        base, revision = replica.remote, self._revision()
+        manifest = await self._load_manifest() if base.has_records else ()
+        segments: list[Extent] = []
+        size_bytes = 0
+        while len(segments) < SEGMENTS_PER_REVISION_MAX and size_bytes < OBJECT_SIZE_BYTES:
+            upload = self._next_upload(segments[-1].next_offset if segments else None)
+            if upload is None:
+                break
+            segments.append(await revision.put_segment(upload.offsets, age_timestamp_ms=upload.age_timestamp_ms))
+            size_bytes += segments[-1].size_bytes
+        if not segments:
+            return
+        failpoint("tiering.after_upload")
+        start_offset = base.start_offset if manifest else segments[0].base_offset
+        await self._replace_manifest(base, revision, (*manifest, *segments), start_offset=start_offset, dropped=[])
+        status.uploaded_bytes += size_bytes
+        status.uploaded_segment_count += len(segments)
+        active = replica.log.files.segments.active
+        if active is not None and active.base_offset < segments[-1].next_offset:
+            probe("tiering.upload.active_segment")
+            # Otherwise, a short local retention would turn every few records into an object.
+            interval_ms = self._services.replicas.settings.upkeep.retention_check_interval_ms
+            self._next_active_upload_ms = self._clock.monotonic_ms() + interval_ms
+
+    # -- retention ---------------------------------------------------------------------------------------------------
+
+    def _must_prune(self) -> bool:
+        remote, oldest = self._replica.remote, self._oldest
+        if not remote.manifest:
+            return False
+        if oldest is None or self._manifest[0] != remote.manifest:
+            return True
+        return oldest.next_offset <= self._first_kept_offset((oldest,), remote.size_bytes)
+
+    def _first_kept_offset(self, segments: Listing, size_bytes: int) -> int:
+        """Apply retention to the oldest segments. `size_bytes` is that of all segments from the first of them on."""
+        replica = self._replica
+        remote, config = replica.remote, replica.log.config
+        deleted = count_below(segments, remote.start_offset)
+        size_bytes -= sum(segment.size_bytes for segment in segments[:deleted])
+        offset = expired_offset(
+            segments[deleted:],
+            size_bytes=size_bytes + local_log.bytes_above(replica, remote.end_offset, with_active=True),
+            now_ms=self._clock.now_ms(),
+            retention_ms=config.retention_ms,
+            retention_bytes=config.retention_bytes,
+        )
+        if offset > remote.start_offset:
+            offset = self._services.replicas.release_for_retention(replica, min(offset, replica.last_stable_offset))
+        return max(offset, remote.start_offset)
+
+    async def _prune(self) -> None:
+        """Drop expired and deleted segments, up to one page of expired ones at a time."""
+        replica = self._replica
+        base, folder, revision = replica.remote, self._services.folder_of(replica), self._revision()
+        # What is wholly deleted is not read, so deleting records also gets rid of a damaged manifest or page.
+        whole = await self._load_manifest() if base.has_records else ()
+        manifest = whole[count_below(whole, base.start_offset) :]
+        dropped = [extent.name for extent in whole[: len(whole) - len(manifest)]]
+        start_offset, oldest = base.start_offset, None
+        if manifest:
+            first = manifest[0]
+            head = await folder.listing(first.name) if first.is_page else manifest
+            start_offset = self._first_kept_offset(head, sum(extent.size_bytes for extent in manifest))
+            count = count_below(head, start_offset)
+            dropped += [segment.name for segment in head[:count]]
+            oldest = head[count] if count < len(head) else None
+            if not first.is_page:
+                manifest = head[count:]
+            elif count:
+                dropped.append(first.name)
+                manifest = manifest[1:] if oldest is None else (await revision.put_page(head[count:]), *manifest[1:])
+        self._oldest = None
+        if dropped or not manifest:
+            probe("tiering.segments.pruned")
+            await self._replace_manifest(base, revision, manifest, start_offset=start_offset, dropped=dropped)
+            if not whole or any(extent.is_page for extent in whole[: count_below(whole, base.start_offset)]):
+                self._next_sweep_ms = 0  # the names of their segments are not known
+        self._oldest = oldest
+
+    # -- manifests ---------------------------------------------------------------------------------------------------
+
+    def _revision(self) -> Revision:
+        services = self._services
+        folder = services.folder_of(self._replica)
+        return Revision(folder, self._leadership, disk=services.replicas.disk, entropy=services.entropy)
+
+    async def _load_manifest(self) -> Listing:
+        name = self._replica.remote.manifest
+        if self._manifest[0] != name:
+            self._manifest, self._oldest = (name, await self._services.folder_of(self._replica).listing(name)), None
+        return self._manifest[1]
+
+    async def _replace_manifest(
+        self, base: RemoteLog, revision: Revision, manifest: Listing, *, start_offset: int, dropped: list[str]
+    ) -> None:
+        """Commit the revision after `base`, and delete the objects that it no longer lists."""
+        folder, status = self._services.folder_of(self._replica), self._services.status
+        proposed, manifest = await revision.finish(manifest, start_offset=start_offset)
+        if not await self.commit(proposed):
+            probe("tiering.commit.overtaken")
+            self.sweep_soon()
+            return
+        self._manifest = proposed.manifest, manifest
+        if not base.has_records:
+            self._oldest = None
+        if proposed.manifest:
+            self._services.sharing.check(folder.path(proposed.manifest))
+        if garbage := [folder.path(name) for name in (base.manifest, *dropped) if name]:
+            await folder.store.delete(garbage)
+            status.deleted_object_count += len(garbage)
+
+    # -- garbage -----------------------------------------------------------------------------------------------------
+
+    @property
+    def _is_sweep_due(self) -> bool:
+        return self._replica.remote.revision > 0 and self._clock.monotonic_ms() >= self._next_sweep_ms
+
+    async def _sweep(self) -> None:
+        remote, folder = self._replica.remote, self._services.folder_of(self._replica)
+        count, has_undecided = await sweep(folder, remote, leader_epoch=self._leadership.leader_epoch)
+        self._services.status.deleted_object_count += count
+        if has_undecided:
+            # A failed attempt of this leader might still be committed. A new revision rules that out.
+            probe("tiering.garbage.revision_forced")
+            await self.commit(replace(remote, revision=remote.revision + 1))
+            return
+        self._next_sweep_ms = self._clock.monotonic_ms() + SWEEP_INTERVAL_MS
