@@ -35,6 +35,8 @@ from logcluster.sim.log_capture import captured
 from logcluster.sim.operator import Operator
 from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.settings import draw_world_options
+from logcluster.sim.tiering.topics import with_tiered_topics
+from logcluster.sim.tiering.workload import SETTINGS as TIERING_SETTINGS, TieringWorkload
 from logcluster.sim.timeline import TimelineEntry
 from logcluster.sim.workload.kafka.options import KAFKA_SHARE, KafkaOptions
 from logcluster.sim.workload.mqtt.book import ANOMALIES as MQTT_ANOMALIES
@@ -89,9 +91,9 @@ TOLERATED: Final = frozenset({"stale-list-offsets"})
 """A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
 
 Mode = Literal["promised", "beyond"]
-Part = Literal["transactions", "schedules", "queues", "kafka", "moves", "racks", "routing", "mqtt", "sqs"]
+Part = Literal["transactions", "schedules", "queues", "kafka", "moves", "racks", "routing", "mqtt", "sqs", "tiering"]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
-"""Of the workload, which some seeds have. Moves, racks, routing, MQTT and SQS occur only on request."""
+"""Of the workload, which some seeds have. The parts after Kafka occur only on request."""
 MOVES_BROKERS_MIN: Final = 4
 
 
@@ -112,6 +114,7 @@ class RunOptions:
         routing: publish and consume through exchanges and named queues.
         mqtt: MQTT devices publish and subscribe.
         sqs: SQS clients send and receive.
+        tiering: topics are tiered, and the object store has faults of its own.
     """
 
     seed: int
@@ -129,6 +132,7 @@ class RunOptions:
     routing: bool = False
     mqtt: bool = False
     sqs: bool = False
+    tiering: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,6 +184,7 @@ class _Parts:
     routing: RoutingWorkload | None
     mqtt: MqttWorkload | None
     sqs: SqsWorkload | None
+    tiering: TieringWorkload | None = None
     findings: list[Finding] = field(default_factory=list)
 
 
@@ -212,6 +217,8 @@ def run_seed(options: RunOptions) -> RunResult:
     routing = RoutingWorkload(world, workload.ledger, plan) if _needs(options, "routing") else None
     parts = _Parts(world, plan, workload, recorder, injector, invariants, routing, mqtt, sqs)
     world.observers.append(invariants)
+    if _needs(options, "tiering"):
+        parts.tiering = TieringWorkload(world, workload, invariants.context, plan)
     world.on_unexpected = _note_unexpected(parts)
     world.on_disk_lost = Operator(world).disk_lost
     with contextlib.ExitStack() as stack:
@@ -221,8 +228,8 @@ def run_seed(options: RunOptions) -> RunResult:
             stack.enter_context(ablations.apply(options.ablation))
         if mqtt is not None:
             stack.enter_context(lowered(mqtt.limits))
-        if sqs is not None:
-            stack.enter_context(sqs.lowered())
+        for part in filter(None, (sqs, parts.tiering)):
+            stack.enter_context(part.lowered())
         stack.enter_context(invariants.counting())
         stack.enter_context(workload.listening())
         _drive(parts, options)
@@ -235,7 +242,8 @@ def run_seed(options: RunOptions) -> RunResult:
         event_count=world.loop.event_count,
         probes=hits,
         plan=plan,
-        derived=_derived(world_options, workload_options) + tuple(line for part in outsiders for line in part.derived),
+        derived=_derived(world_options, workload_options)
+        + tuple(line for part in filter(None, (*outsiders, parts.tiering)) for line in part.derived),
         timeline=tuple(world.timeline.entries),
         statistics={**workload.statistics, **injector.statistics()},
         history=tuple(recorder.events),
@@ -266,6 +274,8 @@ def _draw_world(options: RunOptions) -> WorldOptions:
     if _needs(options, "mqtt"):
         settings = {**world_options.settings, **draw_mqtt_settings(random.Random(f"{options.seed}/mqtt"))}
         world_options = replace(world_options, settings=settings, serves_mqtt=True)
+    if _needs(options, "tiering"):
+        world_options = replace(world_options, settings={**world_options.settings, **TIERING_SETTINGS})
     return replace(world_options, serves_sqs=_needs(options, "sqs"))
 
 
@@ -283,6 +293,8 @@ def _draw_workload(options: RunOptions, world: World) -> WorkloadOptions:
     if drawn.transactions is not None:
         job_workers = world.stream("workload-options/jobs").choice([0, 1, 2, 3])
         drawn = replace(drawn, transactions=replace(drawn.transactions, job_workers=job_workers))
+    if _needs(options, "tiering"):
+        drawn = with_tiered_topics(drawn, world.stream("workload-options/tiering"), brokers=options.brokers)
     # Slow clients would only be in the way of a safeguard that is off.
     if drawn.admin is not None and options.ablation is None:
         share = world.stream("workload-options/quotas").random()
@@ -341,6 +353,8 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     for gateway in gateways:
         await gateway.start()
     await workload.start()
+    if parts.tiering is not None:
+        parts.tiering.start()
     await parts.injector.run()
     excused = workload.excuse(**_hardships(parts))  # of topics that promise less, nothing is demanded in either mode
     if mode == "beyond":
@@ -366,6 +380,8 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     findings += await workload.check_jobs()
     findings += check_at_rest(world)
     findings += await wait_for_retention(world)
+    if parts.tiering is not None:
+        await parts.tiering.finish()
 
 
 def _unfinished_moves(parts: _Parts, excused: frozenset[str]) -> list[str]:

@@ -6,6 +6,7 @@ the node is marked to stay down.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
@@ -234,6 +235,7 @@ class SimulatedNode:
         def open_store(path: str) -> KeyValueStore:
             return StoreHandle(self._store(path.rpartition("/")[2]), self.disk)
 
+        open_objects = self._world.open_object_store
         return Node(
             self._config(),
             clock=self.clock,
@@ -242,6 +244,7 @@ class SimulatedNode:
             processor=IdleProcessor(),
             filesystem=self.disk,
             open_store=open_store,
+            open_object_store=None if open_objects is None else partial(open_objects, self.node_id),
             network=process.network,
             lane_only=True,
             feature_level_max=self.feature_level_max,

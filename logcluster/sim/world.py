@@ -18,6 +18,7 @@ from logcluster.client.client import Client
 from logcluster.client.context import ClientOptions
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.objects.store import ObjectStore
 from logcluster.rpc.channels import ChannelPool
 from logcluster.sim import partition_work, record_work
 from logcluster.sim.clock import SimulatedClock
@@ -121,6 +122,8 @@ class World:
         self.observers: list[Observer] = []
         self.on_disk_lost: Callable[[int], None] | None = None
         """Called with a node whose disk was replaced by an empty one."""
+        self.open_object_store: Callable[[int], ObjectStore] | None = None
+        """Returns a node's client of the object store. Nodes use it if they have a `tiering.url`."""
         self.on_unexpected: Callable[[str, BaseException | None], None] | None = None
         """Called with what nobody handled: a failed task of a client, an exception in a callback."""
         self.nodes: dict[int, SimulatedNode] = {

@@ -90,6 +90,7 @@ RoutingOption = Annotated[
     bool | None, typer.Option("--routing", help="Publish and consume through exchanges and named queues.")
 ]
 MqttOption = Annotated[bool | None, typer.Option("--mqtt", help="Include MQTT devices that publish and subscribe.")]
+TieringOption = Annotated[bool | None, typer.Option("--tiering", help="Use tiered topics and a failing object store.")]
 SqsOption = Annotated[bool | None, typer.Option("--sqs", help="Include SQS clients of standard and FIFO queues.")]
 KeepGoingOption = Annotated[bool, typer.Option("--keep-going", help="Continue after a seed fails.")]
 
@@ -176,6 +177,7 @@ def run(  # noqa: PLR0913  (one per option)
     routing: RoutingOption = None,
     mqtt: MqttOption = None,
     sqs: SqsOption = None,
+    tiering: TieringOption = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
@@ -202,6 +204,7 @@ def run(  # noqa: PLR0913  (one per option)
         routing=routing,
         mqtt=mqtt,
         sqs=sqs,
+        tiering=tiering,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
         raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")

@@ -33,6 +33,7 @@ OPTION_NAMES: Final = {
     "routing": "--routing",
     "mqtt": "--mqtt",
     "sqs": "--sqs",
+    "tiering": "--tiering",
 }
 
 

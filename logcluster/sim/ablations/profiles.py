@@ -48,7 +48,7 @@ class Profile:
     Args:
         faults_per_s: bounds of the fault rate. Each plan draws its own rate.
         in_order: fault sequences. Most plans contain one of them.
-        transactions, schedules, queues, kafka, moves, racks, routing, mqtt, sqs: always include this workload.
+        transactions, schedules, queues, kafka, moves, racks, routing, mqtt, sqs, tiering: always include this workload.
     """
 
     ingredients: Sequence[Ingredient]
@@ -63,6 +63,7 @@ class Profile:
     routing: bool = False
     mqtt: bool = False
     sqs: bool = False
+    tiering: bool = False
 
     @property
     def faults(self) -> frozenset[str]:

@@ -48,6 +48,19 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         # moves
         "move-below-min-isr": "removing replicas never lowers the ISR below min.insync.replicas",
         "replica-deleted-early": "a broker deletes a replica's log only after its removal is committed",
+        # tiered storage
+        "remote-record-lost": "a record leaves the replicas only if it is in committed objects, deleted or expired",
+        "undecided-records-uploaded": "nothing at or above the last stable offset is uploaded",
+        "remote-object-missing": "every object that a committed manifest lists exists",
+        "remote-log-mismatch": "a committed manifest lists exactly the committed batches, without a gap or an overlap",
+        "commit-by-deposed-leader": "only the current leader of a partition commits a manifest",
+        "start-offset-regression": "the committed start offset never decreases, and includes acknowledged deletions",
+        "false-log-start": "no reader is told that records are gone, unless they were deleted or have expired",
+        "false-damage": "no reader is told that an object is missing or damaged, unless the store has such a fault",
+        "wrong-batch-served": "a fetch returns the committed batches from its offset on, without a gap",
+        "wrong-offset-for-time": "a lookup by time skips no uploaded record that is as new",
+        "remote-orphan": "at the end, the store has only objects that a committed manifest lists",
+        "tiering-stalled": "at the end, closed segments are in the store, and deleted ones are not",
         # metadata
         "metadata-divergence": "nodes at the same metadata offset have the same state, even after loading a snapshot",
         "metadata-regression": "the metadata offset of a running node never decreases",

@@ -19,7 +19,7 @@ DAMAGED = "its files were damaged by an injected fault"
 SET_ASIDE = "its log was taken out of service"
 REFETCHED = "its log is being fetched again"
 POWERLESS = "it lost power with flush.mode=async"
-RETENTION_KEYS = {"retention.ms", "retention.bytes"}
+RETENTION_KEYS = {"retention.ms", "retention.bytes", "remote.storage.enable"}
 
 
 class Durability:

@@ -77,6 +77,11 @@ class Invariants:
             yield
 
     @property
+    def context(self) -> Context:
+        """The shared state, for the invariants of optional workloads."""
+        return self._context
+
+    @property
     def findings(self) -> list[Finding]:
         """Everything found so far, in order."""
         return self._context.findings

@@ -116,7 +116,7 @@ class DrainingActor(Actor):
     def _latest_start(self, state: KeyState) -> int:
         return max(
             (
-                partition.log.log_start_offset
+                partition.replica.start_offset
                 for machine in self.world.nodes.values()
                 if machine.node is not None
                 for partition in hosted_partitions(machine.node).values()

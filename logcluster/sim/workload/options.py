@@ -53,8 +53,8 @@ class TopicOptions:
 
     @property
     def has_retention(self) -> bool:
-        """Its beginning is deleted by time, which nobody announces."""
-        return "retention.ms" in self.config
+        """Its beginning is deleted by time or size, which nobody announces."""
+        return "retention.ms" in self.config or "retention.bytes" in self.config
 
     @property
     def is_read_by_group(self) -> bool:

@@ -141,7 +141,11 @@ class Workload:
         self._recurrences = Recurrences()
         self._jobs = Jobs()
         for actor in self._make_actors():
-            self._actors[actor.name] = actor
+            self.add(actor)
+
+    def add(self, actor: Actor) -> None:
+        """Start, kill and stop this client with the others. Call it before `start`."""
+        self._actors[actor.name] = actor
 
     def _make_actors(self) -> list[Actor]:
         world, ledger, options = self.world, self.ledger, self.options

@@ -1,0 +1,1 @@
+"""Tiered storage in the simulator: an object store with faults, clients of tiered topics, and their invariants."""

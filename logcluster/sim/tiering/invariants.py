@@ -1,0 +1,258 @@
+"""Checks the committed remote logs against the bucket, the replicas and the committed history of each partition.
+
+These cases are legal:
+
+- A deletion hides records before it is committed, so a new leader may serve them again. Acknowledged ones stay hidden.
+- While a topic is not tiered, each replica applies retention itself.
+- A write that failed may create an object later. It is garbage, and has to be gone only at the end.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Final
+
+from logcluster.broker.replication.partition import Partition
+from logcluster.core.metadata.image import EMPTY, MetadataImage, TopicImage
+from logcluster.core.tiering.blocks import decode_block, decode_index
+from logcluster.core.tiering.manifest import Extent, decode_listing
+from logcluster.core.tiering.names import parse_name, partition_folder
+from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
+from logcluster.record.header import iterate_headers
+from logcluster.sim.clock import EPOCH_MS
+from logcluster.sim.invariants.context import Context
+from logcluster.sim.invariants.view import NodeView, PartitionKey
+from logcluster.sim.tiering.store import Bucket
+from logcluster.sim.workload.ledger import KeyState, Ledger
+
+INDEX_ENTRY_SIZE_BYTES: Final = 28
+"""A segment ends with such an entry, whose first field is the segment's next offset."""
+
+
+@dataclass(slots=True)
+class Tracked:
+    """What is known about one partition.
+
+    Attributes:
+        listed: the objects that `remote` needs, by path.
+        expired_offset: the highest local start of a replica that applied retention itself.
+        retention_ms: the shortest that the topic has had.
+        start_by_epoch: the committed start offset when each leader epoch began.
+        times: the largest timestamp of each uploaded batch, by its last offset.
+    """
+
+    key: PartitionKey
+    topic: str
+    folder: str
+    remote: RemoteLog = NO_REMOTE_LOG
+    listed: dict[str, Extent | None] = field(default_factory=dict)
+    expired_offset: int = 0
+    retention_ms: int | None = None
+    has_size_limit: bool = False
+    start_by_epoch: dict[int, int] = field(default_factory=dict)
+    times: dict[int, int] = field(default_factory=dict)
+
+    @property
+    def name(self) -> str:
+        return f"{self.topic}-{self.key.partition}"
+
+    @property
+    def has_retention(self) -> bool:
+        return self.has_size_limit or self.retention_ms is not None
+
+
+class RemoteLogs:
+    """Implements `world.Observer` and `BucketListener`. It must follow the observer that keeps `context` up to date.
+
+    Args:
+        has_right_clocks: whether the ages of expired segments can be checked.
+    """
+
+    def __init__(self, context: Context, bucket: Bucket, ledger: Ledger, *, has_right_clocks: bool) -> None:
+        self.partitions: dict[str, Tracked] = {}
+        """Those of user topics that exist, by name."""
+        self._context = context
+        self._bucket = bucket
+        self._ledger = ledger
+        self.has_right_clocks = has_right_clocks
+        self._image: MetadataImage = EMPTY
+        self._node_ids = {node.name: node.node_id for node in context.world.nodes.values()}
+        self._by_folder: dict[str, Tracked] = {}
+        self._stable_offsets: defaultdict[PartitionKey, int] = defaultdict(int)
+        """The highest that any leader has had. `undecided-records-served` checks the leaders' values."""
+
+    def report(self, name: str, tracked: Tracked, detail: str) -> None:
+        self._context.report(name, tracked.key, f"{tracked.name}: {detail}")
+
+    def deletable_offset(self, tracked: Tracked) -> int:
+        """The offset below which a request or retention allows records to be gone."""
+        return max(self._requested_offset(tracked), tracked.expired_offset, tracked.remote.start_offset)
+
+    def _requested_offset(self, tracked: Tracked) -> int:
+        keys = self._ledger.topics[tracked.topic].keys
+        return keys[tracked.key.partition].trimmed_offset if tracked.key.partition < len(keys) else 0
+
+    # -- Observer -------------------------------------------------------------------------------------------------
+
+    def after_event(self, process: object | None) -> None:
+        if self._context.image is not self._image:
+            self._on_image(self._context.image)
+        watch = self._context.watches.get(self._node_ids.get(getattr(process, "name", ""), -1))
+        if watch is None or watch.process is not process:
+            return
+        for key, partition in watch.hosted.items():
+            if partition.leader is not None:
+                self._stable_offsets[key] = max(self._stable_offsets[key], partition.replica.last_stable_offset)
+            tracked = self.partitions.get(f"{partition.topic}-{partition.index}")
+            if tracked is not None:
+                self._check_replica(tracked, partition, watch.name)
+
+    def on_node_running(self, node: NodeView) -> None:
+        """Its replicas are checked after its next event."""
+
+    def on_node_down(self, node: NodeView, *, power_loss: bool) -> None:
+        """Nothing is kept for a process."""
+
+    def at_checkpoint(self) -> None:
+        """Everything is checked as it changes."""
+
+    def _check_replica(self, tracked: Tracked, partition: Partition, node: str) -> None:
+        replica, local_offset = partition.replica, partition.log.log_start_offset
+        if tracked.has_retention:
+            # The leader of a tiered partition hides expired records before it commits the new start.
+            expired_offset = replica.hidden_offset if replica.is_tiered else replica.start_offset
+            tracked.expired_offset = max(tracked.expired_offset, expired_offset)
+        if local_offset > tracked.remote.end_offset and local_offset > self.deletable_offset(tracked):
+            detail = f"{node} has deleted its records below {local_offset}, but the committed state is {tracked.remote}"
+            self.report("remote-record-lost", tracked, detail)
+        known_offset = 0 if partition.leader is None else tracked.start_by_epoch.get(partition.leader_epoch, 0)
+        if known_offset and replica.start_offset < known_offset:
+            detail = f"leader {node} starts at {replica.start_offset}, but {known_offset} was committed before"
+            self.report("start-offset-regression", tracked, detail)
+
+    # -- commits --------------------------------------------------------------------------------------------------
+
+    def _on_image(self, image: MetadataImage) -> None:
+        before, self._image = self._image, image
+        known, self.partitions = self._by_folder, {}
+        for topic in image.topics.values():
+            for index in topic.partitions if topic.name in self._ledger.topics else ():
+                key = PartitionKey(topic.topic_id, index)
+                folder = partition_folder(image.cluster_id, key)
+                tracked = known.get(folder) or Tracked(key, topic.name, folder)
+                self.partitions[tracked.name] = tracked
+                self._follow(tracked, topic, before)
+        self._by_folder = {tracked.folder: tracked for tracked in self.partitions.values()}
+
+    def _follow(self, tracked: Tracked, topic: TopicImage, before: MetadataImage) -> None:
+        tracked.has_size_limit |= "retention.bytes" in topic.config
+        if "retention.ms" in topic.config:
+            retention_ms = int(topic.config["retention.ms"])
+            tracked.retention_ms = min(retention_ms, tracked.retention_ms or retention_ms)
+        epoch = topic.partitions[tracked.key.partition].leader_epoch
+        tracked.start_by_epoch.setdefault(epoch, tracked.remote.start_offset)
+        old, new = tracked.remote, self._image.remote_log(tracked.key)
+        if new == old:
+            return
+        if new.start_offset < old.start_offset or new.revision < old.revision or new.end_offset < old.end_offset:
+            self.report("start-offset-regression", tracked, f"{old} was replaced by {new}")
+        self._check_start(tracked, new.start_offset)
+        tracked.remote = new
+        if new.manifest != old.manifest:
+            name, registration = parse_name(new.manifest), before.partition(*tracked.key)
+            if name is not None and registration is not None and name.leader_epoch < registration.leader_epoch:
+                detail = f"{new.manifest} was committed in leader epoch {registration.leader_epoch}"
+                self.report("commit-by-deposed-leader", tracked, detail)
+            self._check_manifest(tracked)
+
+    def _check_start(self, tracked: Tracked, start_offset: int) -> None:
+        """The committed start offset passes only records that were deleted on request, or have expired."""
+        allowed_offset = self.deletable_offset(tracked)
+        if start_offset > allowed_offset and not tracked.has_retention:
+            self.report("remote-record-lost", tracked, f"the start went to {start_offset}, beyond {allowed_offset}")
+        if tracked.retention_ms is None or tracked.has_size_limit or not self.has_right_clocks:
+            return
+        newest_ms = EPOCH_MS + self._context.world.now_ms - tracked.retention_ms
+        for segment in _segments(tracked.listed):
+            if allowed_offset < segment.next_offset <= start_offset and segment.age_timestamp_ms > newest_ms:
+                self.report("remote-record-lost", tracked, f"retention deleted {segment} too early")
+
+    def _check_manifest(self, tracked: Tracked) -> None:
+        remote, known = tracked.remote, tracked.listed
+        tracked.listed = dict(self._walk(tracked, remote.manifest, None)) if remote.manifest else {}
+        segments = _segments(tracked.listed)
+        bounds = [(remote.start_offset, remote.start_offset), *((one.base_offset, one.next_offset) for one in segments)]
+        for number, ((_, end_offset), (base_offset, _)) in enumerate(pairwise(bounds)):
+            if base_offset > max(end_offset, remote.start_offset) or (number and base_offset < end_offset):
+                self.report("remote-log-mismatch", tracked, f"a segment starts at {base_offset}, not at {end_offset}")
+        totals = (len(segments), sum(segment.size_bytes for segment in segments))
+        has_wrong_end = bool(segments or remote.has_records) and bounds[-1][1] != remote.end_offset
+        if has_wrong_end or totals != (remote.segment_count, remote.size_bytes):
+            self.report("remote-log-mismatch", tracked, f"{remote} does not describe {segments}")
+        for segment in segments:
+            path = f"{tracked.folder}/{segment.name}"
+            if path not in known and path in self._bucket.objects:
+                self._check_segment(tracked, segment, self._bucket.objects[path])
+
+    def _walk(self, tracked: Tracked, name: str, extent: Extent | None) -> Iterator[tuple[str, Extent | None]]:
+        """Yield the path and extent of an object, and of all that it lists."""
+        path = f"{tracked.folder}/{name}"
+        yield path, extent
+        data = self._bucket.objects.get(path)
+        if data is None:
+            self.report("remote-object-missing", tracked, f"{name} is committed, but does not exist")
+        elif extent is None or extent.is_page:
+            for listed in decode_listing(name, data):
+                yield from self._walk(tracked, listed.name, listed)
+
+    def _check_segment(self, tracked: Tracked, segment: Extent, data: bytes) -> None:
+        offset = segment.base_offset
+        for entry in decode_index(segment, data[segment.index_position :]):
+            batches = decode_block(segment, entry, data[entry.position : entry.position + entry.size_bytes]).batches
+            offset = self.check_batches("remote-log-mismatch", tracked, offset, batches)
+            tracked.times |= {one.last_offset: one.max_timestamp_ms for _, one in iterate_headers(batches)}
+        if offset != segment.next_offset:
+            self.report("remote-log-mismatch", tracked, f"the batches of {segment} end at {offset}")
+
+    def check_batches(self, name: str, tracked: Tracked, offset: int, batches: bytes) -> int:
+        """Report `name` unless these are the committed batches from `offset` on. Return their next offset."""
+        history = self._context.histories[tracked.key]
+        for _, header in iterate_headers(batches):
+            committed = history.batches.get(header.base_offset)
+            if not header.base_offset <= offset < header.next_offset:
+                self.report(name, tracked, f"the batch for offset {offset} starts at {header.base_offset}")
+            elif committed is not None and not committed.is_same(header) and not history.is_tainted:
+                self.report(name, tracked, f"the batch at {header.base_offset} is not the committed one")
+            offset = header.next_offset
+        return offset
+
+    # -- BucketListener -------------------------------------------------------------------------------------------
+
+    def on_upload(self, node_id: int, name: str, data: bytes) -> None:
+        tracked = self._by_folder.get(name.rpartition("/")[0])
+        if tracked is not None and name.endswith(".segment"):
+            end_offset = int.from_bytes(data[-INDEX_ENTRY_SIZE_BYTES:][:8])
+            if end_offset > (stable_offset := self._stable_offsets[tracked.key]):
+                detail = f"node-{node_id} uploads up to {end_offset}, but the last stable offset is {stable_offset}"
+                self.report("undecided-records-uploaded", tracked, detail)
+
+    def on_deleted(self, node_id: int, name: str) -> None:
+        tracked = self._by_folder.get(name.rpartition("/")[0])
+        if tracked is not None and name in tracked.listed:
+            self.report("remote-object-missing", tracked, f"node-{node_id} deleted {name}, which is committed")
+
+    # -- acknowledged deletions -----------------------------------------------------------------------------------
+
+    def on_records_deleted(self, state: KeyState, offset: int) -> None:
+        """The deletion of records that are in the store is acknowledged only after its commit."""
+        tracked = self.partitions.get(state.key)
+        if tracked is not None and tracked.remote.start_offset < min(offset, tracked.remote.end_offset):
+            detail = f"the deletion below {offset} was acknowledged, but the committed state is {tracked.remote}"
+            self.report("start-offset-regression", tracked, detail)
+
+
+def _segments(listed: Mapping[str, Extent | None]) -> list[Extent]:
+    return [extent for extent in listed.values() if extent is not None and not extent.is_page]
