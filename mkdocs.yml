@@ -101,6 +101,7 @@ nav:
       - reference/errors.md
       - reference/permissions.md
       - reference/backup.md
+      - reference/tiering.md
       - reference/client.md
       - reference/typed-values.md
       - reference/worker.md

@@ -341,6 +341,64 @@ tests:
               summary: "The scrub found damage in 2 replicas on a that are not repaired yet"
               runbook: docs/reference/runbooks.md#logclusterscrubdamage
 
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_tiering_problems{instance="a", kind="write"}', values: "0x2 2x20"}
+      - {series: 'logcluster_tiering_problems{instance="b", kind="read"}', values: "0x2 1x5 0x20"}
+      - {series: 'logcluster_tiering_problems{instance="b", kind="unshared"}', values: "1x25"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: LogClusterTieringFails, exp_alerts: []}
+      - eval_time: 14m
+        alertname: LogClusterTieringFails
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: write}
+            exp_annotations:
+              summary: "a cannot use the object store (write)"
+              runbook: docs/reference/runbooks.md#logclustertieringfails
+
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_tiering_problems{instance="a", kind="damaged"}', values: "0x2 2x5"}
+      - {series: 'logcluster_tiering_problems{instance="b", kind="read"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: LogClusterTieredDataDamaged, exp_alerts: []}
+      - eval_time: 5m
+        alertname: LogClusterTieredDataDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: damaged}
+            exp_annotations:
+              summary: "Objects of 2 partitions led by a are missing or damaged"
+              runbook: docs/reference/runbooks.md#logclustertiereddatadamaged
+
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_tiering_unconfirmed_brokers{instance="a"}', values: "2x30"}
+      - {series: 'logcluster_tiering_unconfirmed_brokers{instance="b"}', values: "1x3 0x30"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LogClusterTieringNotShared, exp_alerts: []}
+      - eval_time: 20m
+        alertname: LogClusterTieringNotShared
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "a keeps local segments, because 2 brokers cannot read its objects"
+              runbook: docs/reference/runbooks.md#logclustertieringnotshared
+
+  # b is catching up after tiering was enabled for a large topic.
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_tiering_backlog_bytes{instance="a"}', values: "2000000000+100000000x60"}
+      - {series: 'logcluster_tiering_backlog_bytes{instance="b"}', values: "90000000000-100000000x60"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: LogClusterTieringBacklog, exp_alerts: []}
+      - eval_time: 45m
+        alertname: LogClusterTieringBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "Uploads from a to the object store are falling behind"
+              runbook: docs/reference/runbooks.md#logclustertieringbacklog
+
   # Of a's flushes a tenth takes over 2.5 s, of b's none over 0.1 s.
   - interval: 1m
     input_series:

@@ -17,7 +17,7 @@ from logcluster.api.node_health import (
     state_of,
 )
 from logcluster.api.node_service import ControllerView
-from logcluster.api.node_status import NodeFacts
+from logcluster.api.node_status import NodeFacts, NodeWarning
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver
@@ -53,6 +53,9 @@ class ObservedNode(Protocol):
 
     def component_problems(self) -> tuple[str, ...]:
         """Return the reasons that the components give why the node is not ready."""
+
+    def component_warnings(self) -> tuple[NodeWarning, ...]:
+        """Return the problems of the components that do not affect readiness."""
 
     def controller_view(self) -> ControllerView:
         """Who is the active controller, as the node knows."""
@@ -116,6 +119,7 @@ class NodeObserver:
             controller_id=node.controller_view().controller_id,
             metadata_offset=node.loader.image.offset,
             disk_available_bytes=max(0, space.free_bytes - space.reserve_bytes) if space.disk_bytes else None,
+            warnings=node.component_warnings(),
         )
 
     def pages(self, readiness: Callable[[], dict[str, object]]) -> dict[str, Page]:

@@ -14,6 +14,14 @@ from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb
 VERSION = __version__
 
 
+class NodeWarning(NamedTuple):
+    """A problem that does not affect readiness. `check` is its name in `logcluster doctor`."""
+
+    check: str
+    message: str
+    hint: str
+
+
 class NodeFacts(NamedTuple):
     """State of the components, as the node sees them now."""
 
@@ -26,6 +34,7 @@ class NodeFacts(NamedTuple):
     controller_id: int | None
     metadata_offset: int
     disk_available_bytes: int | None = None
+    warnings: tuple[NodeWarning, ...] = ()
 
 
 class NodeStatus:
@@ -74,6 +83,7 @@ class NodeStatus:
             cpu_time_ms=stats.cpu_time_ms,
             interpreter=str(running_interpreter()),
             stop_announced=self._is_stop_announced(),
+            warnings=[pb.NodeWarning(check=one.check, message=one.message, hint=one.hint) for one in facts.warnings],
         )
 
     def readiness(self) -> dict[str, object]:

@@ -230,6 +230,21 @@ LOGS: Final = (
     _counter("logcluster_producers_expired_total", "Producer IDs expired because of inactivity."),
 )
 
+TIERING: Final = (
+    _gauge("logcluster_tiering_partitions", "Tiered partitions that the broker leads."),
+    _gauge("logcluster_tiering_remote_bytes", "Size of their records in the object store."),
+    _gauge("logcluster_tiering_remote_segments", "Number of their segments in the object store."),
+    _gauge("logcluster_tiering_backlog_bytes", "Size of their closed segments that wait for an upload."),
+    _gauge("logcluster_tiering_cache_bytes", "Memory used for records that were read from the object store."),
+    _counter("logcluster_tiering_uploaded_bytes_total", "Bytes of segments written to the object store."),
+    _counter("logcluster_tiering_uploaded_segments_total", "Segments written to the object store."),
+    _counter("logcluster_tiering_read_bytes_total", "Bytes of segments read from the object store."),
+    _counter("logcluster_tiering_deleted_objects_total", "Objects deleted from the object store."),
+    _counter("logcluster_tiering_errors_total", "Failed attempts to `read` or `write` tiered records.", "operation"),
+    _gauge("logcluster_tiering_unconfirmed_brokers", "In-sync followers not yet known to use the same object store."),
+    _gauge("logcluster_tiering_problems", "Partitions or brokers that have a problem with the object store.", "kind"),
+)
+
 REPLICATION: Final = (
     _gauge("logcluster_partitions", "Partition replicas on the broker."),
     _gauge("logcluster_partitions_led", "Partitions for which the broker is the leader."),
@@ -511,6 +526,7 @@ SECTIONS: Final[dict[str, tuple[Definition, ...]]] = {
     "Node": NODE,
     "Requests": REQUESTS,
     "Logs": LOGS,
+    "Tiered storage": TIERING,
     "Replication": REPLICATION,
     "Partitions": PARTITIONS,
     "Controller": CONTROLLER,

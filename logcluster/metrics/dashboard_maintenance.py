@@ -1,4 +1,4 @@
-"""The dashboard for moves, balancing, the scrub and reading from followers."""
+"""The dashboard for moves, balancing, the scrub, tiered storage and reading from followers."""
 
 from __future__ import annotations
 
@@ -69,6 +69,41 @@ _FOLLOWER_READS: Final = Row(
     ),
 )
 
+_TIERING: Final = Row(
+    title="Tiered storage",
+    panels=(
+        graph("In the object store", ("sum(logcluster_tiering_remote_bytes{$nodes})", "all topics"), unit="bytes"),
+        graph("Waiting for upload", ("logcluster_tiering_backlog_bytes{$nodes}", "{{instance}}"), unit="bytes"),
+        graph(
+            "Traffic",
+            (rate("logcluster_tiering_uploaded_bytes_total", "instance"), "written by {{instance}}"),
+            (rate("logcluster_tiering_read_bytes_total", "instance"), "read by {{instance}}"),
+            unit="Bps",
+        ),
+        graph(
+            "Problems",
+            ("sum by (kind) (logcluster_tiering_problems{$nodes})", "{{kind}}"),
+            ("max(logcluster_tiering_unconfirmed_brokers{$nodes})", "unconfirmed brokers"),
+            width=6,
+        ),
+        graph(
+            "Operations",
+            (rate("logcluster_tiering_uploaded_segments_total", "instance"), "uploads by {{instance}}"),
+            (rate("logcluster_tiering_deleted_objects_total", "instance"), "deletions by {{instance}}"),
+            (rate("logcluster_tiering_errors_total", "operation"), "{{operation}} errors"),
+            unit="ops",
+            width=6,
+        ),
+        graph(
+            "Tiered partitions and segments",
+            ("sum(logcluster_tiering_partitions{$nodes})", "partitions"),
+            ("sum(logcluster_tiering_remote_segments{$nodes})", "segments"),
+            width=6,
+        ),
+        graph("Read cache", ("logcluster_tiering_cache_bytes{$nodes}", "{{instance}}"), unit="bytes", width=6),
+    ),
+)
+
 MAINTENANCE: Final = Dashboard(
-    name="logcluster-maintenance", title="logcluster / Maintenance", rows=(_MOVES, _SCRUB, _FOLLOWER_READS)
+    name="logcluster-maintenance", title="logcluster / Maintenance", rows=(_MOVES, _SCRUB, _FOLLOWER_READS, _TIERING)
 )

@@ -15,6 +15,7 @@ from typing import Final
 
 from logcluster.api.node_observer import NodeObserver
 from logcluster.api.node_service import ControllerView
+from logcluster.api.node_status import NodeWarning
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerLifecycle
@@ -269,3 +270,7 @@ class Node:
     def component_problems(self) -> tuple[str, ...]:
         """Return the reasons that the components give why the node is not ready."""
         return tuple(reason for component in self.components for reason in component.health())
+
+    def component_warnings(self) -> tuple[NodeWarning, ...]:
+        """Return the problems of the components that do not affect readiness."""
+        return tuple(warning for component in self.components for warning in component.warnings())

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from logcluster.api.node_status import NodeWarning
 from logcluster.model.invariants import InvariantViolation
 from logcluster.rpc.grpc_carrier import GrpcServer
 from logcluster.rpc.lane.server import LaneServer
@@ -86,6 +87,10 @@ class Component(Protocol):
 
     def health(self) -> Sequence[str]:
         """Return the reasons why the node must not report itself as ready. Called for every probe; must not block."""
+        return ()
+
+    def warnings(self) -> Sequence[NodeWarning]:
+        """Return the problems that `doctor` and `cluster health` report, although the node is ready. Must not block."""
         return ()
 
     def end_waits(self) -> None:

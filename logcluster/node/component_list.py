@@ -27,6 +27,7 @@ from logcluster.node.routing import Routing
 from logcluster.node.schedules import Schedules
 from logcluster.node.scrub import Scrub
 from logcluster.node.services import ClusterServices, DataServices, InternalServices
+from logcluster.node.tiering import TieredStorage
 from logcluster.node.transactions import Transactions
 
 ComponentFactory = Callable[[NodeContext], Component | None]
@@ -95,6 +96,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     on_brokers(MqttOperations),
     on_brokers(BackupState),
     on_brokers(Scrub),
+    on_brokers(TieredStorage),
     on_brokers(_kafka),
     on_brokers(_amqp),
     on_brokers(_mqtt),

@@ -11,10 +11,11 @@ from logcluster.overview import backlog_checks, cluster_checks
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
 from logcluster.overview.refresh import is_denial
+from logcluster.overview.scraped_metrics import TIERING_PROBLEMS
 from logcluster.overview.settings_checks import node_settings
 
 if TYPE_CHECKING:
-    from logcluster.overview.snapshot import Snapshot
+    from logcluster.overview.snapshot import BrokerSnapshot, Snapshot
     from logcluster.overview.steps import Steps
     from logcluster.overview.view import BrokerRow, PartitionCounts, View
 
@@ -23,7 +24,7 @@ LOOP_LAG_MS_MAX: Final = 500.0
 """Both as in the alerts of deploy/prometheus/rules.yaml."""
 NOT_CHECKED: Final = "not checked: "
 UNHEALTHY_WARNINGS: Final = frozenset(
-    {"broker-state", "broker-disk", "broker-event-loop", "partitions-under-replicated"}
+    {"broker-state", "broker-disk", "broker-event-loop", "broker-tiering", "partitions-under-replicated"}
 )
 """The warnings that make `top` report the cluster as unhealthy, as every failure does."""
 _CHECK_OF_FIELD: Final = {
@@ -48,6 +49,7 @@ def assess(
     for broker in brokers:
         is_full = now.brokers[broker.broker_id].facts.is_disk_full
         checks += [*_reachability(broker), *broker_resources(broker, is_known_full=is_full)]
+        checks += _tiering(now.brokers[broker.broker_id])
     offline, short, behind = cluster_checks.partitions(now.topics.values(), now.min_in_sync)
     if short.status is Status.OK and partitions.under_min_in_sync:
         # The leaders have counted them before the settings of their topics were read.
@@ -86,6 +88,14 @@ def _reachability(broker: BrokerRow) -> list[Check]:
         return []
     step = f"start broker {broker.broker_id} if it is down; otherwise run `logcluster doctor` to test its addresses"
     return [failed("broker-reachable", f"broker {broker.broker_id}", "not responding", step)]
+
+
+def _tiering(broker: BrokerSnapshot) -> list[Check]:
+    """The metrics show only that there is a problem. `doctor` asks the broker for the details."""
+    if broker.metrics is None or not broker.metrics.total(TIERING_PROBLEMS):
+        return []
+    subject, step = f"broker {broker.facts.broker_id}", "`logcluster doctor` shows the cause"
+    return [warned("broker-tiering", subject, "has a problem with the object store", step)]
 
 
 def broker_resources(broker: BrokerRow, *, is_known_full: bool) -> list[Check]:

@@ -282,6 +282,26 @@ async def _stalled_queues(client: Client, *, timeout_ms: int) -> list[str] | Non
         return None
 
 
+async def _broker_warnings(client: Client, *, timeout_ms: int) -> list[str]:
+    """The problems that the brokers report themselves. A broker that does not respond in time is left out."""
+    import asyncio
+    from contextlib import suppress
+
+    from logcluster.model.errors import LogClusterError
+    from logcluster.runtime.scope import TaskScope
+
+    async def ask(broker_id: int) -> list[str]:
+        with suppress(LogClusterError, TimeoutError):
+            async with asyncio.timeout(timeout_ms / 1000):
+                return [f"{broker_id} ({one.message})" for one in (await client.admin.node_status(broker_id)).warnings]
+        return []
+
+    brokers = (await client.admin.describe_cluster()).brokers
+    async with TaskScope("health") as scope:
+        tasks = [scope.spawn(ask(broker.broker_id), name="status") for broker in brokers if broker.is_active]
+        return [warning for task in tasks for warning in await task]
+
+
 async def _sees_every_topic(client: Client) -> bool:
     """Return False if missing permissions may hide topics, which would make the cluster look healthier than it is."""
     from logcluster.model.errors import LogClusterError
@@ -302,6 +322,7 @@ def _what_is_wrong(health: dict[str, object]) -> str:
         ("under_replicated", "partitions", "under-replicated partitions"),
         ("missing_voters", "", "missing quorum voters"),
         ("stalled_queues", "", "stalled queues"),
+        ("broker_warnings", "", "brokers with problems"),
     ):
         found = health.get(name)
         if isinstance(found, list) and found:
@@ -312,16 +333,19 @@ def _what_is_wrong(health: dict[str, object]) -> str:
 
 @command(clusters, "health", example="logcluster cluster health && echo healthy")
 async def cluster_health(settings: Settings) -> None:
-    """Check brokers, disks, voters, replicas and queues.
+    """Check brokers, disks, voters, replicas, queues and tiered storage.
 
     Exits with code 5 if the cluster is unhealthy.
     """
     async with client_within(settings) as client:
         health = await _health(client)
         sees_all = await _sees_every_topic(client)
-        stalled = await _stalled_queues(client, timeout_ms=min(STALLS_TIMEOUT_MS, settings.timeout_ms // 3))
-    # Not part of `cluster wait`: a restart or a deployment need not wait for an application's queue.
-    health |= {"healthy": health["healthy"] and not stalled, "stalled_queues": stalled}
+        timeout_ms = min(STALLS_TIMEOUT_MS, settings.timeout_ms // 3)
+        stalled = await _stalled_queues(client, timeout_ms=timeout_ms)
+        warnings = await _broker_warnings(client, timeout_ms=timeout_ms)
+    # Not part of `cluster wait`: a restart or a deployment need not wait for an application's queue or an object store.
+    is_healthy = health["healthy"] and not stalled and not warnings
+    health |= {"healthy": is_healthy, "stalled_queues": stalled, "broker_warnings": warnings}
     print_facts(settings, health)
     if stalled is None:
         note("queues were not checked: a broker did not respond in time")
@@ -336,7 +360,8 @@ async def cluster_health(settings: Settings) -> None:
             exit_code=ExitCode.UNAVAILABLE,
             hint="for details, run `logcluster broker ls` and `logcluster partition ls --unhealthy`"
             + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] else "")
-            + ("; `logcluster queue describe GROUP` shows why a queue is stalled" if stalled else ""),
+            + ("; `logcluster queue describe GROUP` shows why a queue is stalled" if stalled else "")
+            + ("; `logcluster doctor` shows what to do about a broker's problem" if warnings else ""),
         )
 
 

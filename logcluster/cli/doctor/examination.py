@@ -124,6 +124,7 @@ class Examination:
         results += await self._quorum(asked, brokers)
         results += broker_states(brokers)
         results += await self._all([self._resources_of(one) for one in brokers if one.http_port and one.is_active])
+        results += await self._all([self._warnings_of(one) for one in brokers if one.host and one.is_active])
         visible = await self._partitions(asked, newest.topics)
         visible.append(machines(brokers, newest.topics))
         if any(partition.move for topic in newest.topics for partition in topic.partitions):
@@ -246,6 +247,11 @@ class Examination:
             return []
         row = broker_row(None, BrokerSnapshot(facts=broker, at_ms=0, metrics=parse_metrics(text)))
         return broker_resources(row, is_known_full=broker.is_disk_full)
+
+    async def _warnings_of(self, broker: BrokerFacts) -> list[Check]:
+        """Report the problems that a broker knows of. Other checks report a broker that does not respond."""
+        found, _ = await self._try(self._network.warnings(broker.grpc_endpoint))
+        return [failed(one.check, f"broker {broker.broker_id}", one.message, one.hint) for one in found or ()]
 
     async def _quorum(self, asked: Sequence[Endpoint], brokers: Sequence[BrokerFacts]) -> list[Check]:
         first, problem = await self._first(asked, self._network.quorum)

@@ -225,6 +225,9 @@ class FakeNetwork:
             raise found
         return found
 
+    async def warnings(self, endpoint: Endpoint) -> list[Any]:
+        return []
+
     async def min_in_sync(self, endpoint: Endpoint, topic: str) -> int:
         self.asked_for.append(topic)
         return self.least

@@ -172,6 +172,39 @@ groups:
           summary: "The p99 fsync latency on {{ $labels.instance }} is above 1 s"
           runbook: docs/reference/runbooks.md#logclusterflushslow
 
+  - name: logcluster-tiering
+    rules:
+      - alert: LogClusterTieringFails
+        expr: logcluster_tiering_problems{kind=~"store|write|read"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store ({{ $labels.kind }})"
+          runbook: docs/reference/runbooks.md#logclustertieringfails
+      - alert: LogClusterTieredDataDamaged
+        expr: logcluster_tiering_problems{kind="damaged"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Objects of {{ $value }} partitions led by {{ $labels.instance }} are missing or damaged"
+          runbook: docs/reference/runbooks.md#logclustertiereddatadamaged
+      - alert: LogClusterTieringNotShared
+        expr: logcluster_tiering_unconfirmed_brokers > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps local segments, because {{ $value }} brokers cannot read its objects"
+          runbook: docs/reference/runbooks.md#logclustertieringnotshared
+      - alert: LogClusterTieringBacklog
+        expr: >-
+          logcluster_tiering_backlog_bytes > 1e9 and deriv(logcluster_tiering_backlog_bytes[30m]) > 0
+          and min_over_time(logcluster_tiering_backlog_bytes[30m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads from {{ $labels.instance }} to the object store are falling behind"
+          runbook: docs/reference/runbooks.md#logclustertieringbacklog
+
   - name: logcluster-service
     rules:
       - alert: LogClusterEventLoopBlocked

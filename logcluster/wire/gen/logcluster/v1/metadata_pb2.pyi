@@ -528,6 +528,7 @@ class GetNodeStatusResponse(_message.Message):
     INTERPRETER_FIELD_NUMBER: _builtins.int
     DISK_AVAILABLE_BYTES_FIELD_NUMBER: _builtins.int
     STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     state: _builtins.str
@@ -553,6 +554,10 @@ class GetNodeStatusResponse(_message.Message):
     """
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeWarning]:
+        """Problems that need an operator's attention, but do not affect `ready`."""
+
     def __init__(
         self,
         *,
@@ -573,10 +578,11 @@ class GetNodeStatusResponse(_message.Message):
         interpreter: _builtins.str = ...,
         disk_available_bytes: _builtins.int | None = ...,
         stop_announced: _builtins.bool = ...,
+        warnings: _abc.Iterable[Global___NodeWarning] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "controller_id", b"controller_id", "disk_available_bytes", b"disk_available_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "stop_announced", b"stop_announced", "uptime_ms", b"uptime_ms", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "stop_announced", b"stop_announced", "uptime_ms", b"uptime_ms", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
@@ -588,3 +594,30 @@ class GetNodeStatusResponse(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__disk_available_bytes) -> _WhichOneofReturnType__disk_available_bytes | None: ...
 
 Global___GetNodeStatusResponse: _TypeAlias = GetNodeStatusResponse  # noqa: Y015
+
+@_typing.final
+class NodeWarning(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHECK_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    HINT_FIELD_NUMBER: _builtins.int
+    check: _builtins.str
+    """The name of the check in `logcluster doctor`, for example "tiering-write"."""
+    message: _builtins.str
+    hint: _builtins.str
+    """What to do about it."""
+    def __init__(
+        self,
+        *,
+        check: _builtins.str = ...,
+        message: _builtins.str = ...,
+        hint: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "hint", b"hint", "message", b"message"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NodeWarning: _TypeAlias = NodeWarning  # noqa: Y015

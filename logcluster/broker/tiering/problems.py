@@ -1,0 +1,60 @@
+"""Summarizes what is wrong with a broker's tiered storage, for health checks and metrics.
+
+None of it makes the broker unready: restarting it, or sending clients elsewhere, does not help the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple, get_args
+
+from logcluster.broker.tiering.status import TieringStatus
+from logcluster.model.errors import LogClusterError, RemoteDataDamaged
+
+Kind = Literal["store", "write", "read", "damaged", "unshared"]
+KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
+_EFFECTS: Final[Mapping[Kind, str]] = {
+    "write": "uploads or cleanup fail",
+    "read": "reads from the store fail",
+    "damaged": "an object is missing or damaged",
+}
+_NAMES_SHOWN_MAX: Final = 3
+_UNSHARED_HINT: Final = (
+    "give all brokers the same tiering.url, tiering.endpoint and access; a folder must be on a shared file system"
+)
+
+
+class Finding(NamedTuple):
+    """One kind of problem. `affected_count` is the number of partitions or brokers that have it."""
+
+    kind: Kind
+    affected_count: int
+    message: str
+    hint: str
+
+
+def findings(status: TieringStatus, unshared: Mapping[int, str], store_error: LogClusterError | None) -> list[Finding]:
+    """Return at most one finding of each kind.
+
+    Args:
+        unshared: why each of these brokers cannot read this broker's objects.
+        store_error: why the store has not responded since the broker started.
+    """
+    found = []
+    if store_error is not None:
+        found.append(Finding("store", 1, f"the store cannot be used: {store_error.message}", store_error.hint))
+    errors: dict[Kind, dict[str, LogClusterError]] = {}
+    for (partition, operation), problem in status.problems.items():
+        kind: Kind = "damaged" if isinstance(problem.error, RemoteDataDamaged) else operation
+        errors.setdefault(kind, {})[str(partition)] = problem.error
+    for kind, by_partition in errors.items():
+        names = sorted(by_partition)
+        more = f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else ""
+        error = by_partition[names[0]]
+        message = f"{_EFFECTS[kind]} for {', '.join(names[:_NAMES_SHOWN_MAX])}{more}: {error.message}"
+        found.append(Finding(kind, len(names), message, error.hint))
+    if unshared:
+        reasons = "; ".join(f"broker {broker_id}: {reason}" for broker_id, reason in sorted(unshared.items()))
+        message = f"local segments are kept for replicas that cannot read the store ({reasons})"
+        found.append(Finding("unshared", len(unshared), message, _UNSHARED_HINT))
+    return found
