@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from logcluster.broker.rebuild.store_location import read_location
 from logcluster.broker.rebuild.stored_metadata import last_position, stored_image, stored_voters
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.raft.messages import PersistedState
@@ -84,6 +85,7 @@ def _survey_broker(files: Files, directory: str) -> BrokerReport:
             _survey_log(files, path, metadata, checkpoints)
             for path, metadata in partition_directories(files, directory)
         ),
+        store=read_location(files, directory),
     )
 
 

@@ -10,9 +10,11 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.records import BrokerChangeRecord, MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord
 from logcluster.core.metadata.registrations import replica_hosts
 from logcluster.core.raft.quorum import majority
+from logcluster.core.rebuild.remote_logs import RemoteLogsPlan, StoredLog, plan_remote_logs, uses_store
 from logcluster.core.rebuild.reports import BrokerReport, MetadataReport, NodeReport, VoterReport
 from logcluster.core.rebuild.topics import TopicsPlan, plan_topics
 from logcluster.model.errors import InconsistentClusterId, InvalidRequest
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.rebuilds import ENTRIES_PER_REBUILD, PRODUCER_IDS_PER_REBUILD, TERMS_PER_REBUILD, generation_of
 
 
@@ -29,6 +31,7 @@ class RebuildPlan:
     image: MetadataImage
     source: MetadataReport
     topics: TopicsPlan
+    remote_logs: RemoteLogsPlan
     lost_brokers: tuple[int, ...]
     unknown_brokers: tuple[int, ...]
 
@@ -40,6 +43,7 @@ def plan_rebuild(
     *,
     lost: Set[int],
     partition_counts: Mapping[str, int],
+    stored: Mapping[TopicIdPartition, StoredLog] | None = None,
 ) -> RebuildPlan:
     """Derive the new metadata from a survivor's copy and the reports of all other disks.
 
@@ -47,13 +51,17 @@ def plan_rebuild(
         image: the survivor's metadata, with its whole log applied.
         lost: the nodes and brokers whose disks the operator declares lost.
         partition_counts: see `plan_topics`.
+        stored: what the object store holds; None if it was not surveyed.
 
     Raises:
         InvalidRequest, InconsistentClusterId: the rebuild is unnecessary, or the input is incomplete or contradictory.
+        RemoteDataDamaged: see `plan_remote_logs`.
     """
     nodes = [survivor, *others]
     source = _check_source(survivor, others)
     reports = _check_brokers(image, source, nodes, lost)
+    if stored is None:
+        _check_no_store(image, reports)
     # A broker that was started on a new disk may lack any of its logs.
     replaced = {
         broker_id
@@ -70,10 +78,35 @@ def plan_rebuild(
         broker_ids=sorted({*replica_hosts(image.brokers), *unknown}),
         lost=lost_brokers.intersection(replica_hosts(image.brokers)),
         partition_counts=partition_counts,
+        stored=stored or (),
     )
+    copies = [node.metadata for node in nodes if node.metadata is not None]
+    rebuilt, _ = image.apply(
+        _records(image, topics, reports, unknown),
+        offset=max(copy.last_index for copy in copies) + ENTRIES_PER_REBUILD,
+        term=(generation_of(max(copy.term for copy in copies)) + 1) * TERMS_PER_REBUILD,
+    )
+    remote_logs = plan_remote_logs(rebuilt, stored or {})
+    rebuilt, _ = rebuilt.apply(remote_logs.records, offset=rebuilt.offset, term=rebuilt.term)
+    # A deletion at the end of the survivor's log may never have been committed, so none of them deletes a log.
+    rebuilt = replace(_on_reported_disks(rebuilt, reports), deleted_topic_ids={})
+    rebuilt.check()
+    return RebuildPlan(
+        image=rebuilt,
+        source=source,
+        topics=topics,
+        remote_logs=remote_logs,
+        lost_brokers=tuple(sorted(lost_brokers)),
+        unknown_brokers=unknown,
+    )
+
+
+def _records(
+    image: MetadataImage, topics: TopicsPlan, reports: Mapping[int, BrokerReport], unknown: Sequence[int]
+) -> list[MetadataRecord]:
     used = (log.producer_id_max for report in reports.values() for log in report.logs)
     next_producer_id = max([image.next_producer_id, *used]) + PRODUCER_IDS_PER_REBUILD
-    records: list[MetadataRecord] = [
+    return [
         *map(_registration, unknown),
         *(
             BrokerChangeRecord(
@@ -84,18 +117,14 @@ def plan_rebuild(
         *topics.records,
         ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=next_producer_id),
     ]
-    copies = [node.metadata for node in nodes if node.metadata is not None]
-    rebuilt, _ = image.apply(
-        records,
-        offset=max(copy.last_index for copy in copies) + ENTRIES_PER_REBUILD,
-        term=(generation_of(max(copy.term for copy in copies)) + 1) * TERMS_PER_REBUILD,
-    )
-    # A deletion at the end of the survivor's log may never have been committed, so none of them deletes a log.
-    rebuilt = replace(_on_reported_disks(rebuilt, reports), deleted_topic_ids={})
-    rebuilt.check()
-    return RebuildPlan(
-        image=rebuilt, source=source, topics=topics, lost_brokers=tuple(sorted(lost_brokers)), unknown_brokers=unknown
-    )
+
+
+def _check_no_store(image: MetadataImage, reports: Mapping[int, BrokerReport]) -> None:
+    if uses_store(image) or any(report.store is not None for report in reports.values()):
+        raise InvalidRequest(
+            "the cluster uses tiered storage, so the rebuild must read the object store",
+            hint="pass the brokers' tiering.url with --tiering-url",
+        )
 
 
 def _check_source(survivor: NodeReport, others: Sequence[NodeReport]) -> MetadataReport:

@@ -33,6 +33,15 @@ class LogReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StoreLocation:
+    """The `tiering` settings that open an object store. They contain no credentials."""
+
+    url: str
+    endpoint: str = ""
+    instance_credentials: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerReport:
     """The log directory of one broker.
 
@@ -44,6 +53,7 @@ class BrokerReport:
     directory_id: str
     clean_broker_epoch: int | None = None
     logs: tuple[LogReport, ...] = ()
+    store: StoreLocation | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

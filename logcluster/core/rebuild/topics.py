@@ -18,7 +18,7 @@ from logcluster.core.metadata.topic_config import TopicConfig, settings_of_inter
 from logcluster.core.rebuild.partitions import PartitionOutcome, PartitionPlan, plan_partition
 from logcluster.core.rebuild.reports import BrokerReport, LogReport
 from logcluster.model.errors import InvalidRequest
-from logcluster.model.ids import TopicId
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC, INTERNAL_TOPIC_CONFIG, is_internal
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX
 
@@ -63,12 +63,14 @@ def plan_topics(
     broker_ids: Sequence[int],
     lost: Set[int],
     partition_counts: Mapping[str, int],
+    stored: Iterable[TopicIdPartition],
 ) -> TopicsPlan:
     """Plan every topic.
 
     Args:
         broker_ids: all brokers, including the lost ones.
         partition_counts: the true counts of topics for which the operator knows them.
+        stored: the partitions that have objects in the store.
 
     Raises:
         InvalidRequest: a partition count is missing or impossible.
@@ -80,9 +82,10 @@ def plan_topics(
         raise InvalidRequest(
             f"topic {unknown[0]!r} is neither in the metadata nor on a disk", hint="check --partitions"
         )
+    last_stored = dict(sorted(stored))
     for name, found in topics.items():
         known = image.topics.get(found.topic_id)
-        count = _partition_count(found, known, partition_counts.get(name))
+        count = _partition_count(found, known, partition_counts.get(name), last_stored.get(found.topic_id, 0))
         if known is None:
             config = _adopt(image, found, plan.records)
             plan.adopted[name] = count
@@ -136,9 +139,9 @@ def _newest_by_name(
     return chosen
 
 
-def _partition_count(found: FoundTopic, known: TopicImage | None, stated: int | None) -> int:
+def _partition_count(found: FoundTopic, known: TopicImage | None, stated: int | None, last_stored: int) -> int:
     """An empty partition has no directory, so the disks give only a lower bound."""
-    count_min = max(max(found.logs, default=0) + 1, 0 if known is None else len(known.partitions))
+    count_min = max(max([*found.logs, last_stored]) + 1, 0 if known is None else len(known.partitions))
     if stated is None and known is None and is_internal(found.name) and found.name != CATALOG_TOPIC:
         raise InvalidRequest(
             f"the internal topic {found.name} is newer than this metadata, and its partition count is unknown",

@@ -14,6 +14,8 @@ from logcluster.model.ids import TopicId, TopicIdPartition
 
 Kind = Literal["segment", "page", "manifest"]
 _NAME: Final = re.compile(r"(\d{12,19})-(\d{1,10})-[0-9a-f]{16}\.(segment|page|manifest)")
+_TOPIC_FOLDER: Final = re.compile(r"[0-9a-f]{32}")
+_PATH: Final = re.compile(r"[^/]+/([0-9a-f]{32})/(0|[1-9][0-9]{0,8})/([^/]+)")
 
 
 class ObjectName(NamedTuple):
@@ -46,6 +48,19 @@ def parse_name(name: str) -> ObjectName | None:
     """Parse a name within a partition's folder; None if no broker wrote it."""
     found = _NAME.fullmatch(name)
     return None if found is None else ObjectName(int(found[1]), int(found[2]), found[3])
+
+
+def parse_topic_folder(name: str) -> TopicId | None:
+    """Parse a name within a cluster's folder; None if no broker wrote it."""
+    return TopicId(bytes.fromhex(name)) if _TOPIC_FOLDER.fullmatch(name) else None
+
+
+def parse_path(path: str) -> tuple[TopicIdPartition, str] | None:
+    """Split the full name of an object into its partition and its name there; None if no broker wrote it."""
+    found = _PATH.fullmatch(path)
+    if found is None or parse_name(found[3]) is None:
+        return None
+    return TopicIdPartition(TopicId(bytes.fromhex(found[1])), int(found[2])), found[3]
 
 
 def can_be_listed_later(name: ObjectName, *, revision: int, leader_epoch: int) -> bool:
