@@ -187,6 +187,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},
         waiting_use={item.topic_prefix: item.size_bytes for item in request.waiting_use},
         demands_proof_of_nodes=request.demands_proof_of_nodes,
+        lacks_object_store=request.lacks_object_store,
         machine=request.machine,
         external=external_from_pb(request.external),
     )

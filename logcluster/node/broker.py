@@ -109,6 +109,7 @@ class BrokerCore:
             external=config.external_address,
             feature_level_max=environment.feature_level_max,
             demands_proof_of_nodes=config.demands_proof_of_nodes,
+            lacks_object_store=not config.tiering.url,
         )
         return BrokerLifecycle(
             identity=identity,

@@ -74,6 +74,7 @@ class BrokerIdentity:
     external: ExternalAddress = NO_EXTERNAL_ADDRESS
     feature_level_max: int = FEATURE_LEVEL_MAX
     demands_proof_of_nodes: bool = False
+    lacks_object_store: bool = False
 
 
 class BrokerLifecycle:
@@ -403,6 +404,7 @@ class BrokerLifecycle:
                 waiting_use=_storage_use(self.waiting_use()),
                 takes_snapshot_parts=True,
                 demands_proof_of_nodes=self._identity.demands_proof_of_nodes,
+                lacks_object_store=self._identity.lacks_object_store,
                 machine=self._identity.machine,
                 external=external_to_pb(self._identity.external) if self._identity.external.host else None,
             )

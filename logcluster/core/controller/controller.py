@@ -143,6 +143,7 @@ class Controller:
             full,
             random,
             machines=self.sessions.machines,
+            lacks_object_store=lambda: self.sessions.lack_object_store(self.image.brokers),
             trust_synced_logs=trust,
             changes_max=changes_max,
         )

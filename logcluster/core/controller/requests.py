@@ -82,6 +82,7 @@ class Heartbeat:
     machine: str = ""
     """What the broker calls its machine; empty: it does not say."""
     external: ExternalAddress = NO_EXTERNAL_ADDRESS
+    lacks_object_store: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,8 +230,10 @@ class DeleteTopics:
 
     Args:
         topic_ids: expected ids by name. A topic that was recreated under the same name is not deleted.
+        if_standby_source: a topic with another `standby.source` is not deleted; None for no such condition.
     """
 
+    if_standby_source: str | None = None
     names: tuple[str, ...]
     validate_only: bool = False
     topic_ids: Mapping[str, TopicId] = field(default_factory=dict)
@@ -269,6 +272,8 @@ class AlterTopicConfig:
     validate_only: bool = False
     catalog_epoch: int | None = None
     """Set by the catalog's coordinator, which may change the fixed settings of a cloud queue."""
+    if_standby_source: str | None = None
+    """The `standby.source` that the topic must have, unless the request changes nothing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

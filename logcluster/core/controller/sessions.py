@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from logcluster.core.controller.state import PartitionKey
-from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
+from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, replica_hosts
 from logcluster.core.rights.storage import StorageUses
 from logcluster.model.probes import probe
 
@@ -42,6 +42,8 @@ class Session:
     """The newest feature level that its program knows."""
     demands_proof_of_nodes: bool = False
     """It lets only nodes do what is for nodes."""
+    lacks_object_store: bool = False
+    """It has reported that it has no `tiering.url`."""
 
 
 class BrokerSessions:
@@ -150,6 +152,11 @@ class BrokerSessions:
         if leader_epoch is None:
             return False
         return leader_epoch == partition.leader_epoch or broker_id not in partition.in_sync_replicas
+
+    def lack_object_store(self, brokers: Mapping[int, BrokerRegistration]) -> bool:
+        """Whether every active broker that can host replicas has reported that it has no object store."""
+        hosts = [self.get(broker_id) for broker_id, broker in replica_hosts(brokers).items() if broker.is_active]
+        return bool(hosts) and all(session is not None and session.lacks_object_store for session in hosts)
 
     def is_live(self, broker_id: int, *, now_ms: int) -> bool:
         """Is the registered process believed to run? While connected, or until timeout, grace or proof end it."""

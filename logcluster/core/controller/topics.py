@@ -7,7 +7,7 @@ the successful ones form one atomic batch.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping, Set
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -39,8 +39,11 @@ from logcluster.core.metadata.records import (
     TopicRecord,
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, replica_hosts
+from logcluster.core.metadata.standby_topics import check_standby_source
+from logcluster.core.metadata.tiering_settings import check_compactable, check_tiering_settings
 from logcluster.core.metadata.topic_config import (
     CONFIG_KEYS,
+    REMOTE_STORAGE_KEY,
     TopicConfig,
     check_internal_settings,
     check_queue_settings,
@@ -48,6 +51,7 @@ from logcluster.core.metadata.topic_config import (
     validate_overrides,
 )
 from logcluster.model.errors import (
+    InvalidConfig,
     InvalidPartitions,
     InvalidReplicaAssignment,
     InvalidReplicationFactor,
@@ -84,6 +88,7 @@ class Topics:
         random: Random,
         *,
         machines: Mapping[int, str],
+        lacks_object_store: Callable[[], bool],
         trust_synced_logs: bool,
         changes_max: int,
     ) -> None:
@@ -91,6 +96,7 @@ class Topics:
         self._damaged = damaged
         self._full = full
         self._machines = machines
+        self._lacks_object_store = lacks_object_store
         self._random = random
         self._trust_synced_logs = trust_synced_logs
         self._changes_max = changes_max
@@ -172,9 +178,22 @@ class Topics:
         feature_level = self._state.image.feature_level
         validate_overrides(topic.config, feature_level=feature_level)
         check_queue_settings(topic.config)
+        config = TopicConfig.from_overrides(topic.config)
+        check_tiering_settings(config)
+        if config.remote_storage_enable:
+            self._require_object_store()
         if is_internal(topic.name):
             return {**topic.config, **settings_of_internal_topics(feature_level)}
         return dict(topic.config)
+
+    def _require_object_store(self) -> None:
+        if self._lacks_object_store():
+            raise InvalidConfig(
+                f"{REMOTE_STORAGE_KEY}=true requires an object store, but no broker has the setting tiering.url",
+                hint="set the same tiering.url in node.toml on every broker, and restart them",
+                key=REMOTE_STORAGE_KEY,
+                missing_setting="tiering.url",
+            )
 
     def _check_count(self, count: int, *, pending: int) -> None:
         if not 1 <= count <= PARTITIONS_PER_TOPIC_MAX:
@@ -295,6 +314,7 @@ class Topics:
                     raise UnknownTopicId(
                         f"the topic id in the request does not match the current id of topic {name!r}", topic=name
                     )
+                check_standby_source(topic, request.if_standby_source)
             except LogClusterError as error:
                 results.append(TopicResult(name=name, error=error))
                 continue
@@ -377,14 +397,26 @@ class Topics:
         )
         if is_internal(topic.name):
             check_internal_settings(topic.name, changes)
+        if any(topic.config.get(key) != value for key, value in changes.items()):
+            check_standby_source(topic, request.if_standby_source)
         check_changed_keys(self._state.image, topic.name, changes, request.catalog_epoch)
         records: list[MetadataRecord] = [
             ConfigRecord(topic=topic.name, key=key, value=value) for key, value in changes.items()
         ]
         after = {key: value for key, value in {**topic.config, **changes}.items() if value is not None}
         check_queue_settings(after)
+        if request.catalog_epoch is None:  # a queue's definition must not fail over an operator's local retention
+            self._check_tiering(topic, TopicConfig.of_topic(topic.name, after))
         records += self._consequences(topic, after, changes.keys())
         return Result(records=() if request.validate_only else tuple(records), response=None)
+
+    def _check_tiering(self, topic: TopicImage, after: TopicConfig) -> None:
+        before = self._state.config_of(topic.topic_id)
+        check_tiering_settings(after)
+        if after.is_compacted and not before.is_compacted:
+            check_compactable(topic.name, topic.remote_logs.values())
+        if after.remote_storage_enable and not before.remote_storage_enable:
+            self._require_object_store()
 
     def _consequences(self, topic: TopicImage, config: Mapping[str, str], changed: Set[str]) -> list[MetadataRecord]:
         clears_eligible = "min.insync.replicas" in changed

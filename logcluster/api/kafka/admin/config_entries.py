@@ -11,7 +11,7 @@ from logcluster.broker.requests.admin import ConfigValue
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY
-from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, REMOTE_STORAGE_KEY
 from logcluster.model.errors import InvalidConfig
 
 
@@ -135,6 +135,38 @@ def type_of(key: ConfigKey) -> ConfigType:
             return ConfigType.STRING
 
 
+_TIERING_OPTIONS: Final = ("local.retention.bytes", "local.retention.ms", "remote.log.copy.disable")
+
+
+def without_unusable_tiering(
+    values: Mapping[str, str], overrides: Mapping[str, str], *, feature_level: int
+) -> dict[str, str]:
+    """Drop the settings for tiered storage that cannot be stored, unless the topic is or becomes tiered.
+
+    Release 0.2.0 accepted and ignored them, with any value and at feature level 2.
+
+    Args:
+        values: the settings that a client sets.
+        overrides: those that the topic has.
+    """
+    enable = {**overrides, **values}.get(REMOTE_STORAGE_KEY, "false")
+    if enable.lower() != "false":
+        return dict(values)
+    return {
+        name: value
+        for name, value in values.items()
+        if name not in (REMOTE_STORAGE_KEY, *_TIERING_OPTIONS) or _can_store(CONFIG_KEYS[name], value, feature_level)
+    }
+
+
+def _can_store(key: ConfigKey, value: str, feature_level: int) -> bool:
+    try:
+        key.parse(value)
+    except ValueError:
+        return False
+    return key.level_of(value) <= feature_level
+
+
 OF_TOPICS: Final = SettingNames(
     keys=CONFIG_KEYS,
     source=ConfigSource.TOPIC,
@@ -152,21 +184,15 @@ OF_TOPICS: Final = SettingNames(
             "flush.messages",
             "flush.ms",
             "index.interval.bytes",
-            "local.retention.bytes",
-            "local.retention.ms",
             "preallocate",
             "remote.copy.lag.bytes",
             "remote.copy.lag.ms",
-            "remote.log.copy.disable",
             "remote.log.delete.on.disable",
             "segment.index.bytes",
             "segment.jitter.ms",
         }
     ),
-    fixed={
-        "max.decompressed.message.bytes": "2147483639",
-        "remote.storage.enable": "false",
-    },
+    fixed={"max.decompressed.message.bytes": "2147483639"},
 )
 OF_GROUPS: Final = SettingNames(
     keys=GROUP_CONFIG_KEYS,

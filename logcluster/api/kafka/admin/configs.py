@@ -10,7 +10,13 @@ from typing import Any, Final
 
 from logcluster.api.kafka.admin.broker_settings import broker_changes, cluster_defaults, setting_name
 from logcluster.api.kafka.admin.config_changes import Edit, changes_of, replacing
-from logcluster.api.kafka.admin.config_entries import OF_GROUPS, OF_TOPICS, ConfigEntry, ConfigSource
+from logcluster.api.kafka.admin.config_entries import (
+    OF_GROUPS,
+    OF_TOPICS,
+    ConfigEntry,
+    ConfigSource,
+    without_unusable_tiering,
+)
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_fields
@@ -208,7 +214,10 @@ class ConfigRequests:
                 topic = image.topic_by_name(name)
                 overrides = {} if topic is None else topic.config
                 changes = changes_of(edits(asked, overrides), OF_TOPICS, overrides)
-                return AlterTopicConfig(topic=name, validate_only=validate_only, **changes._asdict())
+                values = without_unusable_tiering(changes.set_values, overrides, feature_level=image.feature_level)
+                return AlterTopicConfig(
+                    topic=name, set_values=values, unset_keys=changes.unset_keys, validate_only=validate_only
+                )
             case Resource.GROUP:
                 overrides = image.group_config(name)
                 changes = changes_of(edits(asked, overrides), OF_GROUPS, overrides)

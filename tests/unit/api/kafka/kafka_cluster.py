@@ -25,9 +25,9 @@ class Cluster:
         log_starts: by topic and partition, for those that are led here: where the log starts after a deletion.
     """
 
-    def __init__(self, *, access: Access | None = None) -> None:
+    def __init__(self, *, access: Access | None = None, feature_level: int = FEATURE_LEVEL_MAX) -> None:
         self.bench: Any = Bench(3, demands_proof_of_nodes=True)
-        self.bench.do_records([FeatureLevelRecord(feature_level=FEATURE_LEVEL_MAX)])
+        self.bench.do_records([FeatureLevelRecord(feature_level=feature_level)])
         for broker_id in range(3):
             self.bench.beat(broker_id, demands_proof_of_nodes=True, feature_level_max=FEATURE_LEVEL_MAX)
         self.changes: list[Any] = []

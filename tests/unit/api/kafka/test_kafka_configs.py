@@ -7,7 +7,12 @@ from typing import Any
 
 import msgspec
 import pytest
-from kafka.protocol.admin import AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest
+from kafka.protocol.admin import (
+    AlterConfigsRequest,
+    CreateTopicsRequest,
+    DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest,
+)
 from kafka_cluster import Cluster
 from kafka_messages import ask
 
@@ -22,6 +27,7 @@ from logcluster.api.kafka.admin.configs import (
     ConfigRequests,
     Resource,
 )
+from logcluster.api.kafka.admin.topics import CREATE_TOPICS, TopicRequests
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.config import load
@@ -47,8 +53,8 @@ CONFIG = load(
 class Configured:
     """A cluster with a topic, and the settings that its broker 1 tells and changes."""
 
-    def __init__(self, **config: str) -> None:
-        self.cluster = Cluster()
+    def __init__(self, cluster: Cluster | None = None, /, **config: str) -> None:
+        self.cluster = cluster or Cluster()
         self.cluster.bench.do(
             CreateTopics(topics=(NewTopic(name="orders", config={k.replace("_", "."): v for k, v in config.items()}),))
         )
@@ -236,6 +242,7 @@ async def test_what_frameworks_set_is_taken_and_kept_only_where_it_does_somethin
         "segment.bytes": "52428800",
         "retention.ms": "-1",
         "message.timestamp.type": "CreateTime",
+        "remote.storage.enable": "false",
         "compression.type": "none",
     }
     assert values(await configured.describe())["compression.type"] == "uncompressed"
@@ -324,3 +331,43 @@ async def test_a_config_named_twice_changes_nothing() -> None:
 async def test_a_size_has_kafkas_type() -> None:
     (entry,) = (await Configured().describe(keys=["max.message.bytes"])).configs
     assert entry.config_type == ConfigType.INT
+
+
+ONCE_IGNORED = {
+    "local.retention.ms": "999999999999",
+    "local.retention.bytes": "a lot",
+    "remote.log.copy.disable": "true",
+    "remote.log.delete.on.disable": "true",
+    "remote.storage.enable": "false",
+}
+"""Release 0.2.0 accepted these."""
+
+
+@pytest.mark.parametrize(
+    ("feature_level", "stored"),
+    [(2, []), (3, ["local.retention.ms", "remote.log.copy.disable", "remote.storage.enable"])],
+)
+async def test_tiering_configs_that_were_ignored_are_still_accepted(feature_level: int, stored: list[str]) -> None:
+    configured = Configured(Cluster(feature_level=feature_level))
+    expected = {name: ONCE_IGNORED[name] for name in stored}
+    assert await configured.alter(*((name, Change.SET, value) for name, value in ONCE_IGNORED.items())) == 0
+    assert configured.overrides == expected
+    assert await configured.alter(*((name, Change.DELETE, None) for name in ONCE_IGNORED)) == 0
+    assert await configured.replace(**ONCE_IGNORED) == 0
+    assert configured.overrides == expected
+    cluster, topic = configured.cluster, CreateTopicsRequest.CreatableTopic
+    configs = [topic.CreatableTopicConfig(*entry) for entry in ONCE_IGNORED.items()]
+    new = topic(name="new", num_partitions=1, replication_factor=1, configs=configs)
+    await ask(CREATE_TOPICS, TopicRequests(cluster.requests, cluster.brokers).served(), 7, topics=[new], timeout_ms=999)
+    assert cluster.image.topics[cluster.image.topic_ids["new"]].config == expected
+
+
+async def test_the_configs_of_a_tiered_topic_are_validated() -> None:
+    enable, invalid = ("remote.storage.enable", Change.SET, "true"), ("local.retention.ms", Change.SET, "1h")
+    assert await Configured(Cluster(feature_level=2)).alter(enable) == 40
+    configured = Configured()
+    assert await configured.alter(("remote.storage.enable", Change.SET, "yes")) == 40
+    assert await configured.alter(enable, invalid) == 40
+    assert await configured.alter(enable, ("local.retention.ms", Change.SET, "5")) == 0
+    assert await configured.alter(invalid) == 40
+    assert configured.overrides == {"remote.storage.enable": "true", "local.retention.ms": "5"}

@@ -259,7 +259,7 @@ class BrokerSessionRequest(_message.Message):
     DEMANDS_PROOF_OF_NODES_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
     EXTERNAL_FIELD_NUMBER: _builtins.int
-    HAS_OBJECT_STORE_FIELD_NUMBER: _builtins.int
+    LACKS_OBJECT_STORE_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_offset: _builtins.int
@@ -284,8 +284,8 @@ class BrokerSessionRequest(_message.Message):
     """As in the registration."""
     machine: _builtins.str
     """The name of the broker's machine. If empty, brokers with the same address count as one machine."""
-    has_object_store: _builtins.bool
-    """True if the broker has the setting tiering.url."""
+    lacks_object_store: _builtins.bool
+    """True if the broker's setting tiering.url is empty."""
     @_builtins.property
     def failed_replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedReplica]:
         """Replicas that went offline because their log is damaged. They neither lead nor count as holding
@@ -325,11 +325,11 @@ class BrokerSessionRequest(_message.Message):
         demands_proof_of_nodes: _builtins.bool = ...,
         machine: _builtins.str = ...,
         external: _metadata_pb2.ExternalAddress | None = ...,
-        has_object_store: _builtins.bool = ...,
+        lacks_object_store: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["external", b"external"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_object_store", b"has_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
