@@ -1,0 +1,95 @@
+"""A simulated cluster with an object store, and one tiered topic named `t`."""
+
+from logcluster.client.connections import call
+from logcluster.core.tiering.names import parse_name
+from logcluster.model.errors import LogClusterError
+from logcluster.sim.tiering.store import Bucket, Outage, StoreClient
+from logcluster.sim.world import World, WorldOptions
+from logcluster.wire.gen.logcluster.v1 import data_pb2
+
+SETTINGS = {
+    "tiering.url": "file:///store",
+    "broker.retention_check_interval_ms": 500,
+    "data.segment_bytes_max": 4096,
+}
+TIERED = {"remote.storage.enable": True, "local.retention.bytes": 0, "retention.ms": -1}
+
+
+def values(count, first=0):
+    """Records of which three fill a segment."""
+    return [b"%04d" % number + b"x" * 1_200 for number in range(first, first + count)]
+
+
+class TieredCluster:
+    def __init__(self, world, bucket, client):
+        self.world, self.bucket, self.client = world, bucket, client
+
+    async def create(self, config=None, *, topic="t", partitions=1):
+        await self.client.admin.create_topic(topic, partitions=partitions, config={**TIERED, **(config or {})})
+
+    async def send(self, records, *, topic="t", **options):
+        async with self.client.producer(compression="none") as producer:
+            for value in records:
+                await producer.send(topic, value, **{"partition": 0, **options})
+
+    def running(self):
+        return [node for node in self.world.nodes.values() if node.node is not None and node.is_active]
+
+    def partition_on(self, node, topic="t"):
+        return node.node.replicas.partition(topic, 0)
+
+    def leader_node(self, topic="t"):
+        return next(node for node in self.replica_nodes(topic) if self.partition_on(node, topic).leadership is not None)
+
+    def replica_nodes(self, topic="t"):
+        return [node for node in self.running() if any(one.topic == topic for one in node.node.replicas.partitions)]
+
+    @property
+    def leader(self):
+        """The leader's replica."""
+        return self.partition_on(self.leader_node()).replica
+
+    def objects(self, kind=None):
+        return sorted(path for path in self.bucket.objects if kind in {None, parse_name(path.rpartition("/")[2]).kind})
+
+    async def wait(self, condition, what="the condition", timeout_ms=60_000):
+        def holds():
+            try:
+                return bool(condition())
+            except (StopIteration, LogClusterError):  # no leader yet
+                return False
+
+        await self.world.wait(holds, timeout_ms=timeout_ms, what=what)
+
+    async def wait_until_only_the_tail_is_local(self):
+        await self.wait(lambda: self.leader.log.segment_count == 1 and self.leader.log.log_start_offset > 0, "tiering")
+
+    def outage(self, kind, node_id=None):
+        return self.bucket.suffering(Outage(kind, node_id))
+
+    async def fetch(self, offset, *others, **fields):
+        """One fetch of `t` from its leader, with any other (topic, offset). Returns the answers by topic."""
+        wanted = [{"topic": topic, "fetch_offset": at} for topic, at in (("t", offset), *others)]
+        stubs = self.client._open().connections.stubs(self.leader_node().node_id)
+        response = await call(stubs.data.Fetch, data_pb2.FetchRequest(partitions=wanted, **fields), timeout_ms=20_000)
+        return {answer.topic: answer for answer in response.partitions}
+
+
+def play_tiered(script, *, seed=1, brokers=1, settings=None):
+    """Run `script(cluster)`, and return its result."""
+    world = World(seed, WorldOptions(brokers=brokers, settings={**SETTINGS, **(settings or {})}))
+    bucket = Bucket(world)
+    world.open_object_store = lambda node_id: StoreClient(bucket, node_id)
+
+    async def main():
+        await world.start()
+        async with world.connect(world.driver) as client:
+            while True:
+                try:
+                    await client.admin.create_topic("probe", config=TIERED, validate_only=True)
+                    break
+                except LogClusterError:
+                    await world.sleep_ms(200)
+            return await script(TieredCluster(world, bucket, client))
+
+    return world.run(main)
