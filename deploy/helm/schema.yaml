@@ -133,6 +133,14 @@ properties:
       resources: *resources
       nodeSelector: *labels
       tolerations: *list
+  tiering:
+    properties:
+      url: {type: string, pattern: "^((s3|gs|az)://[A-Za-z0-9._-]+(/[^/?#]+)*/?)?$"}
+      endpoint: {type: string, pattern: "^(https?://[^@?# ]+)?$"}
+      credentialsSecret: *secret
+      env: *labels
+      serviceAccountAnnotations: *labels
+      instanceCredentials: *flag
   networkPolicy:
     properties:
       enabled: *flag

@@ -141,6 +141,23 @@ external:
   # Serves outside clients that have not authenticated. Until the cluster has users, they have full access.
   allowAnonymous: false
 
+# The object store for topics with remote.storage.enable=true; see docs/reference/tiering.md. It needs an image of
+# 0.12.0 or newer.
+tiering:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It must not change while the store holds records.
+  url: ""
+  # The URL of a compatible service. The network policy allows connections to its port, or to 443.
+  endpoint: ""
+  # A Secret whose keys are environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Restart the
+  # pods after you change it.
+  credentialsSecret: ""
+  # Variables that are not secret, such as AWS_REGION.
+  env: {}
+  # Annotations that bind the pods' ServiceAccount to a cloud identity, instead of a Secret.
+  serviceAccountAnnotations: {}
+  # Gets credentials from the cloud's metadata service. Allow its address in networkPolicy.extraEgress.
+  instanceCredentials: false
+
 # Topics, users, ACLs, quotas and queue policies, applied after each installation and upgrade. The format is that of
 # docs/reference/apply.md, except that a user has `password_secret`, the name of a Secret with the key "password".
 #   apply:

@@ -29,6 +29,20 @@
 {{- if and $monitor.enabled $hasUsers (not $monitor.passwordSecret) (not (dig "security" "open_metrics" false $values.settings)) -}}
 {{- fail "With users, Prometheus must authenticate. Set monitoring.podMonitor.passwordSecret, or settings.security.open_metrics=true." -}}
 {{- end -}}
+{{- with $values.tiering -}}
+{{- $hasCredentials := or .credentialsSecret .serviceAccountAnnotations .instanceCredentials -}}
+{{- if and .url (not $hasCredentials) -}}
+{{- fail "tiering.url requires credentials. Set tiering.credentialsSecret, tiering.serviceAccountAnnotations or tiering.instanceCredentials." -}}
+{{- end -}}
+{{- if and (not .url) (or $hasCredentials .endpoint .env) -}}
+{{- fail "The tiering values have no effect without tiering.url." -}}
+{{- end -}}
+{{- range $variable, $_ := .env -}}
+{{- if regexMatch "(SECRET|_KEY|_TOKEN)$" $variable -}}
+{{- fail (printf "tiering.env is stored in a ConfigMap. Put %s into tiering.credentialsSecret." $variable) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- if ne $external.type "none" -}}
 {{- if not (or $hasUsers $external.allowAnonymous) -}}
 {{- fail "external.type would expose a cluster without users, in which every client has full access. Set admin.passwordSecret, or external.allowAnonymous=true if you intend that." -}}
@@ -81,7 +95,7 @@
 {{- fail "Raising brokers.processes renumbers the node ports, which are in use. Upgrade with external.type=none first." -}}
 {{- end -}}
 {{- /* Otherwise the pods would restart, and reject every client, before the hook misses the password. */ -}}
-{{- range list $.Values.admin.passwordSecret $.Values.tls.existingSecret $.Values.clusterSecret.existingSecret (include "logcluster.consoleHistorySecret" $) (include "logcluster.registryPasswordSecret" $) | compact -}}
+{{- range list $.Values.admin.passwordSecret $.Values.tls.existingSecret $.Values.clusterSecret.existingSecret ($.Values.tiering).credentialsSecret (include "logcluster.consoleHistorySecret" $) (include "logcluster.registryPasswordSecret" $) | compact -}}
 {{- if not (lookup "v1" "Secret" $.Release.Namespace .) -}}
 {{- fail (printf "The Secret %s does not exist in the namespace %s. Create it before the upgrade." . $.Release.Namespace) -}}
 {{- end -}}

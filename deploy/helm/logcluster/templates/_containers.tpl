@@ -110,6 +110,10 @@ httpGet:
   envFrom:
     - configMapRef:
         name: {{ $name }}-environment
+    {{- if and (eq .set.component "broker") ($values.tiering).credentialsSecret }}
+    - secretRef:
+        name: {{ $values.tiering.credentialsSecret | quote }}
+    {{- end }}
   ports:
     {{- range $ports }}
     {{- if eq (int .process) $.process }}

@@ -82,6 +82,17 @@ tolerations:
 {{- if eq .Values.tls.clientAuth "required" -}}
 {{- $_ := set $variables "LOGCLUSTER_TLS_CLIENT_AUTH" "required" -}}
 {{- end -}}
+{{- with .Values.tiering -}}
+{{- if .url -}}
+{{- $variables = merge $variables .env (dict "LOGCLUSTER_TIERING_URL" .url) -}}
+{{- end -}}
+{{- if .endpoint -}}
+{{- $_ := set $variables "LOGCLUSTER_TIERING_ENDPOINT" .endpoint -}}
+{{- end -}}
+{{- if .instanceCredentials -}}
+{{- $_ := set $variables "LOGCLUSTER_TIERING_INSTANCE_CREDENTIALS" "true" -}}
+{{- end -}}
+{{- end -}}
 {{- range $section, $settings := .Values.settings -}}
 {{- range $key, $value := $settings -}}
 {{/* toJson keeps large numbers out of exponent notation. */}}

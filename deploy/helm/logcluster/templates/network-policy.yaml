@@ -78,6 +78,15 @@ spec:
         - port: {{ . }}
         {{- end }}
     {{- end }}
+    {{- if ($.Values.tiering).url }}
+    {{- $endpoint := urlParse $.Values.tiering.endpoint }}
+    {{- $port := regexFind ":[0-9]+$" $endpoint.host | trimPrefix ":" | default (ternary "80" "443" (eq $endpoint.scheme "http")) }}
+    # The object store, and the service that issues its credentials.
+    - ports:
+        {{- range list $port "443" | uniq }}
+        - port: {{ . }}
+        {{- end }}
+    {{- end }}
     {{- with .extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
