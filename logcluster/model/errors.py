@@ -106,6 +106,9 @@ from logcluster.model.routing.errors import (
     VirtualHostNotFound as VirtualHostNotFound,
 )
 from logcluster.model.standby_errors import (
+    StandbyDiverged as StandbyDiverged,
+    StandbyFenced as StandbyFenced,
+    StandbyRefused as StandbyRefused,
     TopicReadOnly as TopicReadOnly,
 )
 from logcluster.model.tiering.errors import (

@@ -23,8 +23,12 @@ CATALOG_TOPIC: Final = "__logcluster_catalog"
 """Holds the virtual hosts, exchanges, named queues and bindings."""
 MQTT_SESSIONS_TOPIC: Final = "__logcluster_mqtt_sessions"
 MQTT_RETAINED_TOPIC: Final = "__logcluster_mqtt_retained"
-HOLDING_TOPICS: Final = frozenset({"__transaction_state", "__timers", MQTT_SESSIONS_TOPIC, MQTT_RETAINED_TOPIC})
-"""Internal topics that hold records of other topics: prepared, scheduled, queued and retained ones."""
+STANDBY_JOURNAL_TOPIC: Final = "__standby_journal"
+"""The state of a standby. The follower writes it as an ordinary client."""
+HOLDING_TOPICS: Final = frozenset(
+    {"__transaction_state", "__timers", MQTT_SESSIONS_TOPIC, MQTT_RETAINED_TOPIC, STANDBY_JOURNAL_TOPIC}
+)
+"""Topics that hold records of other topics: prepared, scheduled, queued, retained and staged ones."""
 TAIL_CACHE_BYTES_MAX: Final[Mapping[str, int]] = {MQTT_SESSIONS_TOPIC: 1 << 20, MQTT_RETAINED_TOPIC: 1 << 20}
 """These busy logs have no readers but their replicas, so they leave the tail cache to other topics."""
 ONCE_INTERNAL_PREFIX: Final = "__"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.model.error_families import RequestError
+from logcluster.model.error_families import FencedError, RequestError
 
 
 class TopicReadOnly(RequestError):
@@ -12,3 +12,32 @@ class TopicReadOnly(RequestError):
     retriable = False
     definite = True
     default_hint = "use the primary cluster, or make this cluster the primary with `logcluster standby promote`"
+
+
+def read_only_error(topic: str) -> TopicReadOnly:
+    """Return the error for a change to a standby's topic."""
+    return TopicReadOnly(f"topic {topic!r} is read-only, because it belongs to a standby", topic=topic)
+
+
+class StandbyRefused(RequestError):
+    """The cluster cannot follow this source, or cannot be promoted, in its current state."""
+
+    code = 1051
+    retriable = False
+    definite = True
+
+
+class StandbyDiverged(RequestError):
+    """A topic of the standby has records that its source does not have."""
+
+    code = 1052
+    retriable = False
+    definite = True
+
+
+class StandbyFenced(FencedError):
+    """Another follower, or a promotion, has taken over the standby."""
+
+    code = 1053
+    retriable = False
+    default_hint = "`logcluster standby status` shows the state of the standby"

@@ -37,13 +37,19 @@ _UINT32: Final = struct.Struct(">I")
 _INT64: Final = struct.Struct(">q")
 
 
+def restored_producer_id(producer_id: int) -> int:
+    """Move an ID out of the allocated range. Any client can put the largest ID in a batch, so the sum wraps around."""
+    return RESTORED_PRODUCER_ID_MIN + producer_id % (2**63 - RESTORED_PRODUCER_ID_MIN)
+
+
 def with_restored_producer_id(batch: Buffer, header: BatchHeader) -> Buffer:
     """Return one verified batch with its producer ID, if it has one, moved out of the allocated range."""
-    if header.producer_id < 0:
-        return batch
+    return batch if header.producer_id < 0 else with_producer_id(batch, restored_producer_id(header.producer_id))
+
+
+def with_producer_id(batch: Buffer, producer_id: int) -> Buffer:
+    """Return a copy of one verified batch with another producer ID."""
     changed = bytearray(batch)
-    # Any client can put the largest ID in a batch, so the sum wraps around within the restored range.
-    producer_id = RESTORED_PRODUCER_ID_MIN + header.producer_id % (2**63 - RESTORED_PRODUCER_ID_MIN)
     _INT64.pack_into(changed, _PRODUCER_ID_POSITION, producer_id)
     _UINT32.pack_into(changed, _CRC_POSITION, crc32c(memoryview(changed)[ATTRIBUTES_POSITION:]))
     return changed

@@ -37,7 +37,11 @@ class Window:
             if error is None:
                 await self.drain()
         finally:
-            await self._scope.close()
+            await self.close()
+
+    async def close(self) -> None:
+        """Cancel the work."""
+        await self._scope.close()
 
     async def submit(self, work: Callable[[], Awaitable[object]], size_bytes: int = 0) -> None:
         """Wait for room, and start the work."""

@@ -1,10 +1,11 @@
-"""Writes batches into a partition of a topic that is being restored, at their original offsets."""
+"""Writes batches into a partition that is being restored, or belongs to a standby, at their original offsets."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.client.connections import Stubs, call
@@ -20,11 +21,25 @@ OFFSET_STEP_MAX: Final = 1 << 29
 """Of one request. A segment spans at most 2^31 offsets, so a longer gap is bridged with batches without records."""
 
 
-async def restored_range(leader: PartitionLeader, restore_id: str) -> AppendBatchesResponse:
-    """Return a partition's offsets, once its leader knows that only this restore may write to it."""
-    request = AppendBatchesRequest(
-        topic=leader.topic, partition=leader.partition, topic_id=leader.topic_id, restore_id=restore_id
-    )
+class Writer(NamedTuple):
+    """The topic setting that reserves a partition for its caller: either `restore.id` or `standby.source`."""
+
+    restore_id: str = ""
+    standby_source: str = ""
+
+    def request(self, leader: PartitionLeader) -> AppendBatchesRequest:
+        """A request without batches."""
+        return AppendBatchesRequest(
+            topic=leader.topic, partition=leader.partition, topic_id=leader.topic_id, **self._asdict()
+        )
+
+
+async def restored_range(
+    leader: PartitionLeader, writer: Writer, *, producer_ids: Iterable[int] = ()
+) -> AppendBatchesResponse:
+    """Return a partition's offsets, once its leader knows that only this writer may write to it."""
+    request = writer.request(leader)
+    request.producer_ids.extend(producer_ids)
     return await leader.ask(lambda stubs, timeout_ms: call(stubs.restore.AppendBatches, request, timeout_ms=timeout_ms))
 
 
@@ -34,22 +49,39 @@ class PartitionAppender:
     Args:
         start_offset: the log start offset that the partition will have.
         present_offset: the log end offset that an earlier attempt reached. Requests below it are not sent.
+        end_offset: the offset that the first batch follows.
+
+    Attributes:
+        committed_offset: everything below it is known to be committed.
     """
 
     def __init__(
-        self, leader: PartitionLeader, restore_id: str, requests: Window, *, start_offset: int, present_offset: int
+        self,
+        leader: PartitionLeader,
+        writer: Writer,
+        requests: Window,
+        *,
+        start_offset: int,
+        present_offset: int = 0,
+        end_offset: int = 0,
     ) -> None:
+        self.committed_offset = end_offset
         self._leader = leader
-        self._restore_id = restore_id
+        self._writer = writer
         self._requests = requests
         self._start_offset = start_offset
         self._present_offset = present_offset
         self._parts: list[Buffer] = []
         self._size_bytes = 0
-        self._sent_offset = self._end_offset = 0
+        self._sent_offset = self._end_offset = end_offset
         self._last_done = asyncio.Event()
         self._last_done.set()
         self._has_failed = False
+
+    @property
+    def end_offset(self) -> int:
+        """The offset after the batches that were appended."""
+        return self._end_offset
 
     async def append(self, data: bytes) -> None:
         """Append whole batches of the source cluster."""
@@ -74,8 +106,12 @@ class PartitionAppender:
             await self._bridge(end_offset - 1)
             await self.append(padding_batch(end_offset))
 
+    def raise_start(self, start_offset: int) -> None:
+        """Let the log start at this offset, unless it starts later. `finish` applies it."""
+        self._start_offset = max(self._start_offset, start_offset)
+
     async def finish(self) -> None:
-        """Send the remaining batches, and set the log start offset."""
+        """Send the remaining batches, and set the log start offset. More batches may follow."""
         await self._flush(log_start_offset=min(self._start_offset, self._end_offset))
 
     async def _bridge(self, offset: int) -> None:
@@ -95,16 +131,9 @@ class PartitionAppender:
             # Until the requests in flight have been repeated, every new one would be refused as out of order.
             await self._requests.wait_until(self._last_done.is_set)
             self._has_failed = False
-        leader, batches = self._leader, b"".join(parts)
-        request = AppendBatchesRequest(
-            topic=leader.topic,
-            partition=leader.partition,
-            topic_id=leader.topic_id,
-            restore_id=self._restore_id,
-            previous_end_offset=previous_end_offset,
-            batches=batches,
-            log_start_offset=log_start_offset,
-        )
+        request, batches = self._writer.request(self._leader), b"".join(parts)
+        request.previous_end_offset, request.log_start_offset = previous_end_offset, log_start_offset
+        request.batches = batches
         size_bytes = len(batches)
         del parts, batches
         previous_done, self._last_done = self._last_done, asyncio.Event()
@@ -118,10 +147,11 @@ class PartitionAppender:
             if is_retry and not previous_done.is_set():
                 return False
             try:
-                await call(stubs.restore.AppendBatches, request, timeout_ms=timeout_ms)
+                response = await call(stubs.restore.AppendBatches, request, timeout_ms=timeout_ms)
             except LogClusterError:
                 is_retry = self._has_failed = True
                 raise
+            self.committed_offset = max(self.committed_offset, response.log_end_offset)
             return True
 
         while not await self._leader.ask(send):

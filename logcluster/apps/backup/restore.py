@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from logcluster.apps.backup.appending import PartitionAppender, restored_range
+from logcluster.apps.backup.appending import PartitionAppender, Writer, restored_range
 from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
@@ -304,12 +304,12 @@ class _Restore:
         async def fill(item: tuple[Target, int]) -> None:
             target, index = item
             stored, leader = target.source.partitions[index], targets.leader(target, index)
-            present_offset = 0
+            present_offset, writer = 0, Writer(targets.restore_id)
             if targets.is_resumed(target):
-                present_offset = (await restored_range(leader, targets.restore_id)).log_end_offset
+                present_offset = (await restored_range(leader, writer)).log_end_offset
             start_offset = stored.start_offset
             appender = PartitionAppender(
-                leader, targets.restore_id, requests, start_offset=start_offset, present_offset=present_offset
+                leader, writer, requests, start_offset=start_offset, present_offset=present_offset
             )
             cut = state.partition(target.source.name, index, start_offset=start_offset, end_offset=stored.end_offset)
             async with aclosing(self._batches(target, index)) as batches:

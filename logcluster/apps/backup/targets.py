@@ -10,17 +10,16 @@ The `restore.id` setting of the topics is the only state of a restore, so it can
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from logcluster.apps.backup.appending import restored_range
+from logcluster.apps.backup.appending import Writer, restored_range
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.model.errors import BackupRefused, TopicAlreadyExists
+from logcluster.model.errors import BackupRefused, InvalidConfig, TopicAlreadyExists
 from logcluster.runtime.window import for_each
 
 SETTING: Final = "restore.id"
@@ -29,6 +28,14 @@ UPGRADE_WAIT_MS: Final = 5_000
 _CHECKING: Final = ".check"
 _DONE: Final = ".done"
 _MIN_IN_SYNC: Final = "min.insync.replicas"
+
+
+def fit_replication(factor: int, config: Mapping[str, str], broker_count: int) -> tuple[int, dict[str, str]]:
+    """Return a topic's replication factor and settings for a cluster that may have fewer brokers."""
+    fitted = dict(config)
+    if broker_count < min(factor, int(config.get(_MIN_IN_SYNC, 0))):
+        fitted[_MIN_IN_SYNC] = str(broker_count)
+    return min(factor, broker_count), fitted
 
 
 @dataclass(slots=True)
@@ -130,13 +137,23 @@ class Targets:
             )
 
     async def _validate(self, target: Target) -> None:
-        with suppress(TopicAlreadyExists):
+        try:
             # A cluster that has just started raises its feature level within moments.
             await AdminCalls(self._context).retry(
                 lambda _left_ms: self._create(target, validate_only=True),
                 timeout_ms=UPGRADE_WAIT_MS,
                 is_worth_it=lambda error: "feature_level" in error.facts,
             )
+        except TopicAlreadyExists:
+            pass
+        except InvalidConfig as error:
+            if "missing_setting" not in error.facts:
+                raise
+            raise BackupRefused(
+                f"topic {target.name!r} uses tiered storage, but no broker of this cluster has the setting tiering.url",
+                hint="set it on every broker, or add `-c remote.storage.enable=false` to keep all records on the "
+                "brokers' disks",
+            ) from error
 
     def _note_replication(self) -> None:
         reduced = [target for target in self.topics if target.source.replication_factor > self._broker_count]
@@ -149,10 +166,7 @@ class Targets:
 
     async def _create(self, target: Target, *, validate_only: bool = False) -> TopicFacts:
         source = target.source
-        replication_factor = min(source.replication_factor, self._broker_count)
-        config = dict(source.config)
-        if replication_factor < source.replication_factor and int(config.get(_MIN_IN_SYNC, 0)) > replication_factor:
-            config[_MIN_IN_SYNC] = str(replication_factor)
+        replication_factor, config = fit_replication(source.replication_factor, source.config, self._broker_count)
         return await self._admin.create_topic(
             target.name,
             partitions=len(source.partitions),
@@ -182,7 +196,7 @@ class Targets:
         await self._admin.alter_topic(target.name, {SETTING: restore_id})
         try:
             for partition in (await self._admin.describe_topic(target.name)).partitions:
-                found = await restored_range(self.leader(target, partition.partition), restore_id)
+                found = await restored_range(self.leader(target, partition.partition), Writer(restore_id))
                 if found.log_start_offset < found.log_end_offset:
                     raise BackupRefused(
                         f"topic {target.name!r} has received records since the restore began",

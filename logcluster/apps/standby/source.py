@@ -84,6 +84,9 @@ class Source(Protocol):
         `write_offsets`.
         """
 
+    async def confirm_deleted(self, topics: Sequence[str]) -> None:
+        """Raise unless these topics, which a cut lacked, are deleted rather than hidden from the caller."""
+
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known. `cut`, and a `fetch` that fails, bring this up to date."""
 

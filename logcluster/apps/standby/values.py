@@ -25,6 +25,8 @@ class FollowOptions:
     """The address of the source, for `status` and as the default of `promote`."""
     profile: str = ""
     """The name of the profile with the credentials for the source, as the default of `promote`."""
+    config_path: str = ""
+    """The file with the client properties for a Kafka source, as the default of `promote`."""
 
     def selects(self, topic: str) -> bool:
         """Whether a topic is followed."""

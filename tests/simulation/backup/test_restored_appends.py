@@ -2,26 +2,16 @@
 
 import pytest
 from support.sim.backups import EAGER, log_of, play, send
+from support.sim.standby_topics import batch
 
-from logcluster.apps.backup.appending import PartitionAppender
+from logcluster.apps.backup.appending import PartitionAppender, Writer
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.client.connections import call
 from logcluster.model import errors
-from logcluster.record.builder import BatchBuilder
-from logcluster.record.compression import Compression
-from logcluster.record.header import read_header, seal
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
 from logcluster.runtime.window import Window
 from logcluster.wire.gen.logcluster.v1.restore_pb2 import AppendBatchesRequest
-
-
-def batch(offset, *values, key=b"k", **fields):
-    builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=1 << 20)
-    for value in values:
-        builder.append(key=key, value=value, headers=(), timestamp_ms=1_000)
-    data = builder.build()
-    return seal(read_header(data)._replace(base_offset=offset, leader_epoch=77, **fields), data[61:])
 
 
 async def closed_topic(client, **config):
@@ -106,7 +96,7 @@ def test_a_start_offset_beyond_a_segment_reaches_a_replica_that_was_down(batches
         await late.stop()
         leader = PartitionLeader(client._open(), "t", topic.topic_id, 0, timeout_ms=30_000)
         async with Window(count_max=8, size_bytes_max=1 << 20) as requests:
-            appender = PartitionAppender(leader, "r", requests, start_offset=start, present_offset=0)
+            appender = PartitionAppender(leader, Writer("r"), requests, start_offset=start)
             await appender.append(batches)
             await appender.extend_to(end)
             await appender.finish()

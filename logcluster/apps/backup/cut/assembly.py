@@ -20,12 +20,13 @@ from logcluster.core.metadata.records import (
     RegisterBrokerRecord,
     TopicRecord,
 )
-from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TopicConfig
 from logcluster.model.errors import NotReady, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.internal_topics import CATALOG_TOPIC, is_internal
+from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 
 _RESTORE_ID: Final = "restore.id"
+_CLOSING: Final = (_RESTORE_ID, STANDBY_SOURCE_KEY)
 
 
 class Report(NamedTuple):
@@ -47,7 +48,7 @@ class CutPartition(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutTopic:
-    """A user topic at the cut. `config` has the settings that differ from the defaults."""
+    """A user topic at the cut. `config` has the settings that differ from the defaults, except `standby_source`."""
 
     name: str
     topic_id: TopicId
@@ -55,6 +56,7 @@ class CutTopic:
     replication_factor: int
     is_compacted: bool
     partitions: tuple[CutPartition, ...]
+    standby_source: str = ""
 
 
 @dataclass(slots=True)
@@ -130,7 +132,7 @@ class CutAssembly:
                 continue  # its entries are listed after the cut
             if is_internal(name):
                 self.shards[name] = _all_reports(name, topic)
-            elif wanted is not None and name not in wanted:
+            elif name == STANDBY_JOURNAL_TOPIC or (wanted is not None and name not in wanted):
                 continue
             elif topic.config.get(_RESTORE_ID):
                 self.left_out.append(name)
@@ -140,7 +142,8 @@ class CutAssembly:
                     CutTopic(
                         name=name,
                         topic_id=topic.topic_id,
-                        config={key: value for key, value in topic.config.items() if key != _RESTORE_ID},
+                        config={key: value for key, value in topic.config.items() if key not in _CLOSING},
+                        standby_source=topic.config.get(STANDBY_SOURCE_KEY, ""),
                         replication_factor=topic.replication_factor,
                         is_compacted=TopicConfig.from_overrides(topic.config).is_compacted,
                         partitions=tuple(CutPartition(report.start_offset, report.end_offset) for report in reports),

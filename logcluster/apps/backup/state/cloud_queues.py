@@ -62,13 +62,13 @@ async def read_cloud_queues(read_section: ReadSection) -> dict[str, CloudQueueDe
 
 
 async def restore_cloud_queues(
-    context: Context, queues: Sequence[CloudQueueDefinition], warnings: list[str]
+    context: Context, queues: Sequence[CloudQueueDefinition], warnings: list[str], standby_source: str = ""
 ) -> dict[str, int]:
     """Create the queues, and return their count. Each adopts its restored topic. It may be repeated."""
     calls, problems = AdminCalls(context), dict[str, str]()
 
     async def restore(queue: CloudQueueDefinition) -> None:
-        request = pb.ImportCloudQueueRequest(queue=queue)
+        request = pb.ImportCloudQueueRequest(queue=queue, standby_source=standby_source)
         try:
             await calls.ask(lambda stubs: stubs.backup_state.ImportCloudQueue, request, timeout_ms=_TIMEOUT_MS)
         except (InvalidRequest, PreconditionFailed, UnsupportedVersion) as error:

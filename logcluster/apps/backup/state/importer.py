@@ -30,8 +30,9 @@ class Importer:
     A round is complete before the next one starts, and has one value for each key. A later value therefore wins.
     """
 
-    def __init__(self, context: Context, topic: str) -> None:
+    def __init__(self, context: Context, topic: str, standby_source: str = "") -> None:
         self._context = context
+        self._standby_source = standby_source
         self._topic = topic
         self._entities: dict[str, dict[bytes, bytes]] = {}
         self._size_bytes = 0
@@ -100,8 +101,9 @@ class Importer:
             )
             for name in names
         ]
+        request = pb.ImportStateRequest(topic=self._topic, entities=entities, standby_source=self._standby_source)
         try:
-            response = await self._call(broker_id, pb.ImportStateRequest(topic=self._topic, entities=entities))
+            response = await self._call(broker_id, request)
         except LogClusterError as error:
             self._context.metadata.request_refresh()
             for name in names:

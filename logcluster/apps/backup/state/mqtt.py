@@ -186,13 +186,13 @@ class MqttRestore:
         return ["the MQTT sessions and retained messages that the cluster had were replaced"] if count else []
 
     async def run(
-        self, partitions: Mapping[TopicIdPartition, RestoredPartition], last_topic_id: bytes
+        self, partitions: Mapping[TopicIdPartition, RestoredPartition], last_topic_id: bytes, standby_source: str = ""
     ) -> dict[str, int]:
         """Replace the cluster's shards, and return the counts. They stay closed for as long as the given topic does."""
         counts = {_COUNTED[name]: 0 for name in self.names}
         wall_ms = self._context.clock.now_ms()
         for name in self.names:
-            importer, marks = Importer(self._context, TOPICS[name]), list[RestoreMark]()
+            importer, marks = Importer(self._context, TOPICS[name], standby_source), list[RestoreMark]()
             async for key, value in read_pairs(self._read_section, name):
                 if key == records.RESTORE_MARK:
                     marks.append(decode_record(key, value)._replace(topic_id=last_topic_id))

@@ -161,6 +161,7 @@ class PartitionRestore:
     Attributes:
         is_done: the time limit was reached; later batches are dropped.
         end_offset: where the restored records end, and the markers of `close` start.
+        in_flight: as given.
         arrived: those of `in_flight` that are in the restored log.
     """
 
@@ -178,7 +179,7 @@ class PartitionRestore:
         self.arrived: set[Sequenced] = set()
         self._start_offset = start_offset
         self._outcomes = outcomes
-        self._in_flight = in_flight
+        self.in_flight = in_flight
         self._survey = survey or PartitionSurvey(outcomes)
         self._states = TransactionStates()
 
@@ -186,7 +187,7 @@ class PartitionRestore:
         """The batches to append for these whole batches; `data` itself without a time limit."""
         if self.is_done:
             return b""
-        outcomes, in_flight = self._outcomes, self._in_flight
+        outcomes, in_flight = self._outcomes, self.in_flight
         parts: list[bytes] = []
         copied, end = 0, len(data)
         for position, header in iterate_headers(data):
@@ -223,15 +224,21 @@ class PartitionRestore:
             number=marker.number,
         )
 
-    def close(self) -> bytes:
-        """One marker for each open transaction, at consecutive offsets from `end_offset`."""
+    def close(self, *, log_end_offset: int = 0) -> bytes:
+        """One marker for each open transaction, at consecutive offsets from `end_offset`.
+
+        Args:
+            log_end_offset: where the markers start instead, in a log that continues beyond the cut. Transactions that
+                began there are aborted, even if their producer has committed an earlier one in the same epoch.
+        """
         outcomes, survey = self._outcomes, self._survey
         opened = list(self._states.open.items())
         markers = []
         for index, (producer_id, transaction) in enumerate(opened):
-            offset = self.end_offset + index
+            offset = max(self.end_offset, log_end_offset) + index
             is_committed = producer_id in survey.compacted_commits or (
                 producer_id not in survey.first_offsets
+                and transaction.first_offset < self.end_offset
                 and outcomes.is_committed(producer_id, transaction.producer_epoch)
             )
             markers.append(

@@ -62,6 +62,7 @@ class StateRestore:
         settings: SettingsRestore,
         rights: RightsRestore,
         mqtt: MqttRestore,
+        standby_source: str,
     ) -> None:
         self.warnings: list[str] = []
         self._context = context
@@ -73,6 +74,7 @@ class StateRestore:
         self._settings = settings
         self._rights = rights
         self._mqtt = mqtt
+        self._standby_source = standby_source
         self._surveys: dict[tuple[str, int], PartitionSurvey] = {}
         self._partitions: dict[tuple[str, int], PartitionRestore] = {}
 
@@ -85,6 +87,7 @@ class StateRestore:
         topics: Mapping[str, str] | None = None,
         until_ms: int | None = None,
         mqtt_sections: Collection[str] = (),
+        standby_source: str = "",
     ) -> Self:
         """Read what is needed before the records are copied. Writes nothing.
 
@@ -93,6 +96,7 @@ class StateRestore:
                 the whole cluster.
             until_ms: restore the records up to this time.
             mqtt_sections: the sections with MQTT state to restore.
+            standby_source: that setting of the topics, if a standby is being promoted. It has the settings already.
 
         Raises:
             BackupDamaged: a section is incomplete.
@@ -127,9 +131,10 @@ class StateRestore:
             topics=topics,
             outcomes=Outcomes(committing, cut_time_ms=cut["time_ms"], until_ms=until_ms),
             sending=sending,
-            settings=SettingsRestore(context, settings if topics is None else ()),
+            settings=SettingsRestore(context, settings if topics is None and not standby_source else ()),
             rights=RightsRestore(context, rights),
             mqtt=mqtt,
+            standby_source=standby_source,
         )
 
     async def check(self) -> None:
@@ -179,7 +184,9 @@ class StateRestore:
 
     async def import_mqtt(self, last_topic_id: bytes) -> dict[str, int]:
         """Import MQTT sessions and retained messages, which are served once the given topic has been opened."""
-        return await self._mqtt.run(await self._restored_partitions(), last_topic_id) if self._mqtt.names else {}
+        if not self._mqtt.names:
+            return {}
+        return await self._mqtt.run(await self._restored_partitions(), last_topic_id, self._standby_source)
 
     async def import_rights(self) -> dict[str, int]:
         """Import users, ACLs, quotas and blocked certificates. The client may have no permissions afterwards."""
@@ -189,6 +196,9 @@ class StateRestore:
             for name in self._rights.kept_users
         ]
         return self._rights.counts
+
+    def _importer(self, topic: str) -> Importer:
+        return Importer(self._context, topic, self._standby_source)
 
     async def _restored_partitions(self) -> dict[TopicIdPartition, RestoredPartition]:
         context, restored = self._context, {}
@@ -202,7 +212,7 @@ class StateRestore:
         return restored
 
     async def _import_offsets(self, translation: Translation) -> int:
-        importer, codec = Importer(self._context, GROUP_TOPIC), GroupRecordCodec()
+        importer, codec = self._importer(GROUP_TOPIC), GroupRecordCodec()
         count, group, partitions = 0, "", set[TopicIdPartition]()
         async for record in read_records(self._read_section, sections.OFFSETS, codec):
             if (offset := translation.offset(record)) is not None:
@@ -215,7 +225,7 @@ class StateRestore:
         return count
 
     async def _import_queues(self, translation: Translation) -> int:
-        importer, codec = Importer(self._context, QUEUE_TOPIC), QueueRecordCodec()
+        importer, codec = self._importer(QUEUE_TOPIC), QueueRecordCodec()
         count, progress = 0, (b"", b"")
         async for record in read_records(self._read_section, sections.QUEUES, codec):
             translated = translation.queue(record)
@@ -228,7 +238,7 @@ class StateRestore:
         return count
 
     async def _import_schedules(self, translation: Translation) -> int:
-        importer, codec, count = Importer(self._context, SCHEDULE_TOPIC), ScheduleRecordCodec(), 0
+        importer, codec, count = self._importer(SCHEDULE_TOPIC), ScheduleRecordCodec(), 0
         async for record in read_records(self._read_section, sections.SCHEDULES, codec):
             if not is_recurring(record.timeline) and (scheduled := translation.schedule(record)) is not None:
                 count += 1
@@ -238,7 +248,7 @@ class StateRestore:
 
     async def _import_recurring(self, translation: Translation) -> int:
         """A schedule's definition precedes its flight and its progress."""
-        importer, codec, count = Importer(self._context, SCHEDULE_TOPIC), ScheduleRecordCodec(), 0
+        importer, codec, count = self._importer(SCHEDULE_TOPIC), ScheduleRecordCodec(), 0
         new_names = {self._topic_ids[source]: name for source, name in (self._topics or {}).items()}
         new_names = new_names or {topic_id: name for name, topic_id in self._topic_ids.items()}
         existing: dict[str, str] | None = None
@@ -266,7 +276,7 @@ class StateRestore:
 
     async def _import_prepared(self) -> int:
         """The records of a prepared transaction precede its state."""
-        importer, codec, count = Importer(self._context, TRANSACTION_TOPIC), TransactionRecordCodec(), 0
+        importer, codec, count = self._importer(TRANSACTION_TOPIC), TransactionRecordCodec(), 0
         until_ms, content = self._outcomes.until_ms, []
         async for record in read_records(self._read_section, sections.TRANSACTIONS, codec):
             if isinstance(record, ContentRecord):

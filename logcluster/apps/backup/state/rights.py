@@ -15,6 +15,7 @@ from logcluster.core.metadata.records import (
     BlockedCertificateRecord,
     MetadataRecord,
     QuotaRecord,
+    RemoveUserRecord,
     UserRecord,
 )
 from logcluster.model.errors import BackupRefused, ClusterAuthorizationFailed
@@ -28,11 +29,14 @@ TIMEOUT_MS = 120_000
 class RightsRestore:
     """The rights of one backup.
 
+    Args:
+        standby_source: set by a standby, whose records also replace and remove rights.
+
     Attributes:
         kept_users: users of the backup that the cluster already has with another password or other privileges.
     """
 
-    def __init__(self, context: Context, records: Sequence[MetadataRecord]) -> None:
+    def __init__(self, context: Context, records: Sequence[MetadataRecord], standby_source: str = "") -> None:
         self.kept_users: dict[str, None] = {}
         self._calls = AdminCalls(context)
         self._user_count = sum(isinstance(record, UserRecord) for record in records)
@@ -40,6 +44,8 @@ class RightsRestore:
         # Split from the end, so that the users share the last request if they fit.
         size = METADATA_BATCH_RECORDS_MAX
         self._requests = [_request(ordered[max(0, end - size) : end]) for end in range(len(ordered), 0, -size)][::-1]
+        for request in self._requests:
+            request.standby_source = standby_source
 
     @property
     def counts(self) -> dict[str, int]:
@@ -88,6 +94,12 @@ def _request(records: Sequence[MetadataRecord]) -> pb.ImportRightsRequest:
                     roles=user.roles,
                     access_keys=access_keys_to_pb(user.access_keys),
                 )
+            case RemoveUserRecord():
+                request.deleted_users.append(record.name)
+            case AclRecord(is_removed=True):
+                request.deleted_acls.append(acl_to_pb(record.acl))
+            case BlockedCertificateRecord(is_removed=True):
+                request.unblocked_fingerprints.append(record.fingerprint)
             case AclRecord():
                 request.acls.append(acl_to_pb(record.acl))
             case QuotaRecord():

@@ -4,33 +4,45 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from logcluster.apps.backup.state.dead_letters import group_settings
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.context import Context
-from logcluster.core.metadata.records import MetadataRecord, NodeSettingRecord
+from logcluster.core.metadata.records import GroupConfigRecord, MetadataRecord, NodeSettingRecord
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 TIMEOUT_MS = 120_000
 
 
 class SettingsRestore:
-    """The settings of one backup. They are added to those that the cluster has."""
+    """The settings of one backup. They are added to those of the cluster. A record without a value removes one."""
 
     def __init__(self, context: Context, records: Sequence[MetadataRecord]) -> None:
         self._calls = AdminCalls(context)
-        self._groups = group_settings(records)
-        self._cluster = {
-            record.key: record.value
-            for record in records
-            if isinstance(record, NodeSettingRecord) and record.value is not None
-        }
+        self._groups: dict[str, admin_pb2.AlterGroupConfigRequest] = {}
+        self._cluster = admin_pb2.AlterSettingsRequest()
+        for record in records:
+            if isinstance(record, GroupConfigRecord):
+                empty = admin_pb2.AlterGroupConfigRequest(group=record.group)
+                _add(self._groups.setdefault(record.group, empty), record)
+            elif isinstance(record, NodeSettingRecord):
+                _add(self._cluster, record)
 
     async def run(self, *, validate_only: bool = False) -> dict[str, int]:
         """Set the values, and return how many there are."""
-        for group, values in self._groups.items():
-            request = admin_pb2.AlterGroupConfigRequest(group=group, set=values, validate_only=validate_only)
+        for request in self._groups.values():
+            request.validate_only = validate_only
             await self._calls.ask(lambda stubs: stubs.admin.AlterGroupConfig, request, timeout_ms=TIMEOUT_MS)
-        if self._cluster:
-            change = admin_pb2.AlterSettingsRequest(set=self._cluster, validate_only=validate_only)
-            await self._calls.ask(lambda stubs: stubs.admin.AlterSettings, change, timeout_ms=TIMEOUT_MS)
-        return {"group_settings": sum(map(len, self._groups.values())), "cluster_settings": len(self._cluster)}
+        if self._cluster.set or self._cluster.unset:
+            self._cluster.validate_only = validate_only
+            await self._calls.ask(lambda stubs: stubs.admin.AlterSettings, self._cluster, timeout_ms=TIMEOUT_MS)
+        group_count = sum(len(request.set) for request in self._groups.values())
+        return {"group_settings": group_count, "cluster_settings": len(self._cluster.set)}
+
+
+def _add(
+    request: admin_pb2.AlterGroupConfigRequest | admin_pb2.AlterSettingsRequest,
+    record: GroupConfigRecord | NodeSettingRecord,
+) -> None:
+    if record.value is None:
+        request.unset.append(record.key)
+    else:
+        request.set[record.key] = record.value

@@ -50,9 +50,14 @@ class KafkaSource:
         """When each committed offset was first seen. Kafka does not say when it was committed."""
 
     async def cluster_id(self) -> str:
-        """Return the ID of the cluster."""
-        await self._cluster.refresh()
+        """Return the ID of the cluster. Every later response is checked against it."""
+        if not self._cluster.cluster_id:
+            await self._cluster.refresh()
         return self._cluster.cluster_id
+
+    async def confirm_deleted(self, topics: Sequence[str]) -> None:
+        """See `Source.confirm_deleted`."""
+        await self._cluster.confirm_deleted(topics)
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known."""

@@ -1,0 +1,180 @@
+"""Another logcluster cluster as the source of a standby."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from logcluster.apps.backup.appending import Writer, restored_range
+from logcluster.apps.backup.cut import CutTopic, take_cut
+from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
+from logcluster.apps.backup.state.definitions import save_definitions
+from logcluster.apps.backup.state.sections import WriteSection
+from logcluster.apps.backup.targets import CALLS_MAX
+from logcluster.apps.standby.source import Fetched, SourceCut, SourcePartition, Wanted
+from logcluster.client.client import Client
+from logcluster.client.connections import call
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.model.errors import (
+    LogClusterError,
+    NotReady,
+    OffsetOutOfRange,
+    StandbyRefused,
+    UnknownTopicOrPartition,
+)
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
+from logcluster.runtime.window import for_each
+from logcluster.wire.fetch_answers import FetchedPart
+from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster.wire.status import error_from_detail
+
+PARTITION_SIZE_BYTES: Final = 2 << 20
+FETCH_TIMEOUT_MS: Final = 10_000
+CUT_TIMEOUT_MS: Final = 3_000
+TRANSACTION_GRACE_MS: Final = 5_000
+"""How long the transactions that are open in frozen topics may take to end, before they are aborted."""
+POLL_MS: Final = 100
+
+
+class ClusterSource:
+    """A `Source` that reads a logcluster cluster.
+
+    Args:
+        client: An open client of that cluster.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._context = client._open()
+        self._cut_cluster_id = ""
+
+    async def cluster_id(self) -> str:
+        """The ID that the last cut had, or else the one that a broker gives now."""
+        if cluster_id := self._cut_cluster_id:
+            self._cut_cluster_id = ""
+            return cluster_id
+        return (await self._client.admin.describe_cluster()).cluster_id
+
+    async def cut(self, write_section: WriteSection) -> SourceCut:
+        """Take the cut of a backup. Compaction is postponed only while the state is read."""
+        context, warnings = self._context, list[str]()
+        try:
+            async with take_cut(self._client, write_section, timeout_ms=CUT_TIMEOUT_MS) as cut:
+                pass
+        except NotReady as error:
+            raise NotReady(error.message, hint="run `logcluster doctor` against the source") from error
+        topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
+        await save_definitions(self._client.admin.routing, write_section, topic_ids, warnings, is_whole_cluster=True)
+        await save_cloud_queues(context, write_section, topic_ids)
+        context.metadata.add_topics(*topic_ids)
+        if any(context.cache.partition_count(one.name) != len(one.partitions) for one in cut.topics) or any(
+            context.cache.topic_id(name) != topic_id for name, topic_id in topic_ids.items()
+        ):
+            await context.metadata.refresh()
+        self._cut_cluster_id = cut.cluster_id
+        if any(topic.standby_source for topic in cut.topics):
+            warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
+        return SourceCut(cut.topics, tuple(warnings))
+
+    async def confirm_deleted(self, topics: Sequence[str]) -> None:
+        """A cut has every topic, whatever the ACLs say."""
+
+    def leader_id(self, partition: SourcePartition) -> int | None:
+        """See `Source.leader_id`."""
+        leader = self._context.cache.leader(partition.topic, partition.partition, topic_id=partition.topic_id)
+        if leader is None or leader.broker_id is None:
+            self._context.metadata.request_refresh()
+            return None
+        return leader.broker_id
+
+    async def fetch(self, leader_id: int, wanted: Sequence[Wanted], *, wait_ms: int) -> list[Fetched]:
+        """See `Source.fetch`."""
+        context = self._context
+        request = data_pb2.FetchRequest(max_wait_ms=wait_ms, max_bytes=BATCH_SIZE_BYTES_MAX + PARTITION_SIZE_BYTES)
+        for one in wanted:
+            request.partitions.add(
+                topic=one.partition.topic,
+                partition=one.partition.partition,
+                topic_id=one.partition.topic_id,
+                fetch_offset=one.offset,
+                last_fetched_epoch=None if one.last_epoch < 0 else one.last_epoch,
+                max_bytes=PARTITION_SIZE_BYTES,
+            )
+        try:
+            response = await call(context.connections.stubs(leader_id).fetch, request, timeout_ms=FETCH_TIMEOUT_MS)
+        except LogClusterError as error:
+            context.connections.note_failure(leader_id, error)
+            context.metadata.request_refresh()
+            raise
+        if response.throttle_ms:
+            await context.clock.sleep_ms(response.throttle_ms)
+        by_name = {(one.partition.topic, one.partition.partition): one for one in wanted}
+        results = [_fetched(by_name[part[0].topic, part[0].partition], part) for part in response.partitions]
+        if any(result.error is not None for result in results):
+            context.metadata.request_refresh()
+        return results
+
+    async def freeze(self, topics: Sequence[CutTopic], standby_id: str, *, timeout_ms: int) -> None:
+        """Make the topics a standby of the other cluster, and end their transactions."""
+        context = self._context
+        for topic in topics:
+            if topic.standby_source not in {"", standby_id}:
+                raise StandbyRefused(
+                    f"the source's topic {topic.name!r} is itself a standby of cluster {topic.standby_source}",
+                    hint="promote the source first, or use `logcluster standby promote --force`",
+                )
+
+        async def close(topic: CutTopic) -> None:
+            with suppress(UnknownTopicOrPartition):
+                await self._client.admin.alter_topic(topic.name, {STANDBY_SOURCE_KEY: standby_id})
+
+        await for_each([topic for topic in topics if not topic.standby_source], close, count_max=CALLS_MAX)
+        leaders = [
+            PartitionLeader(context, topic.name, topic.topic_id, index, timeout_ms=timeout_ms)
+            for topic in topics
+            for index in range(len(topic.partitions))
+        ]
+        started_ms = context.clock.monotonic_ms()
+        while leaders := await _with_open_transactions(leaders, Writer(standby_source=standby_id)):
+            waited_ms = context.clock.monotonic_ms() - started_ms
+            if waited_ms > timeout_ms:
+                raise StandbyRefused(
+                    f"a transaction in the source's partition {leaders[0]} does not end",
+                    hint="`logcluster txn ls` against the source shows it",
+                )
+            if waited_ms >= min(TRANSACTION_GRACE_MS, timeout_ms // 2):
+                await self._abort_transactions({leader.topic for leader in leaders})
+            await context.clock.sleep_ms(POLL_MS)
+
+    async def _abort_transactions(self, topics: set[str]) -> None:
+        transactions = self._client.admin.transactions
+        for listed in await transactions.list(states=["ongoing"]):
+            with suppress(LogClusterError):  # it has ended, or the next pass finds it again
+                (facts,) = await transactions.describe(listed.transactional_id)
+                if any(topic in topics for topic, _ in facts.partitions):
+                    await transactions.abort(facts.transactional_id, producer_epoch=facts.producer_epoch)
+
+
+async def _with_open_transactions(leaders: Sequence[PartitionLeader], writer: Writer) -> list[PartitionLeader]:
+    """Wait until each leader refuses new records, and return the partitions that will still receive a marker."""
+    found: list[PartitionLeader] = []
+
+    async def probe(leader: PartitionLeader) -> None:
+        if (await restored_range(leader, writer)).open_transaction_count:
+            found.append(leader)
+
+    await for_each(leaders, probe, count_max=4 * CALLS_MAX)
+    return found
+
+
+def _fetched(wanted: Wanted, part: FetchedPart) -> Fetched:
+    answer, data = part
+    error = error_from_detail(answer.error) if answer.HasField("error") else None
+    is_out_of_range = isinstance(error, OffsetOutOfRange)
+    if answer.log_start_offset > wanted.offset and (error is None or is_out_of_range):
+        return Fetched(wanted.partition, b"", answer.log_start_offset, answer.high_watermark)
+    if is_out_of_range or answer.HasField("diverging_epoch"):
+        return Fetched(wanted.partition, is_truncated=True)
+    return Fetched(wanted.partition, bytes(data), answer.log_start_offset, answer.high_watermark, error=error)

@@ -1,0 +1,247 @@
+"""Copies one cut of the source after another, while the stream runs. After an error, a new copier starts over."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from typing import Final
+
+from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.state import sections
+from logcluster.apps.backup.state.sections import ReadSection
+from logcluster.apps.backup.state.translation import RestoredPartition
+from logcluster.apps.standby.head import Blob, Head, Seal, blob_of
+from logcluster.apps.standby.journal import Journal
+from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
+from logcluster.apps.standby.mirror import MetadataMirror, OffsetMirror, check_has_users
+from logcluster.apps.standby.source import Source, SourceCut, SourcePartition
+from logcluster.apps.standby.stream import Flow, Stream
+from logcluster.apps.standby.topics import TopicMirror
+from logcluster.apps.standby.tracks import Track, diverged
+from logcluster.apps.standby.values import TopicStatus
+from logcluster.client.client import Client
+from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.model.errors import LogClusterError, StandbyRefused
+from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.runtime.window import for_each
+
+APPEND_TIMEOUT_MS: Final = 15_000
+OPENS_MAX: Final = 64
+WARNINGS_MAX: Final = 20
+_MIRRORED: Final = (sections.OFFSETS, sections.SETTINGS, sections.RIGHTS)
+_ANY_OFFSET: Final = 2**63
+
+
+class SourceFailed(Exception):
+    """The source did not deliver a cut or its records. The copier can continue."""
+
+    def __init__(self, error: LogClusterError) -> None:
+        super().__init__(error.message)
+        self.error = error
+
+
+class _State:
+    """Receives the sections of one cut. The rights hold password verifiers, so they stay out of the journal."""
+
+    def __init__(self, journal: Journal) -> None:
+        self.blobs: dict[str, Blob] = {}
+        self._journal = journal
+        self._kept: dict[str, list[bytes]] = {}
+
+    async def write(self, name: str, parts: AsyncIterable[bytes]) -> None:
+        if name in _MIRRORED:
+            self._kept[name] = [part async for part in parts]
+            parts = self.read(name)
+        if name != sections.RIGHTS:
+            self.blobs[name] = await self._journal.store(parts)
+
+    async def read(self, name: str) -> AsyncIterator[bytes]:
+        for part in self._kept.get(name, ()):
+            yield part
+
+
+def sealed_sections(journal: Journal, seal: Seal) -> ReadSection:
+    """Reads the state of a sealed cut."""
+    return lambda name: journal.read(seal.sections.get(name, ()))
+
+
+def sealed_partitions(head: Head, seal: Seal) -> dict[TopicIdPartition, RestoredPartition]:
+    """The standby's partitions at a sealed cut, by their identity in the source."""
+    return {
+        TopicIdPartition(TopicId(bytes.fromhex(link.source_id)), index): RestoredPartition(
+            name, TopicIdPartition(TopicId(bytes.fromhex(link.standby_id)), index), mark.end_offset
+        )
+        for name, link in head.links.items()
+        for index, mark in enumerate(seal.marks.get(link.standby_id, ()))
+    }
+
+
+class Copier:
+    """One run of the stream.
+
+    Attributes:
+        cut_ms: how long the source was busy with the last cut.
+    """
+
+    def __init__(self, client: Client, source: Source, journal: Journal, recopy: tuple[str, ...]) -> None:
+        self.cut_ms = 0
+        self._client = client
+        self._context = client._open()
+        self._source = source
+        self._journal = journal
+        self._requests = append_window()
+        self._stream = Stream(source, self._context.clock, self._requests, journal.writer())
+        self._topics = TopicMirror(client, journal, recopy)
+        self._metadata = MetadataMirror(self._context, journal)
+        self._offsets: OffsetMirror | None = None
+        self._source_warnings: tuple[str, ...] = ()
+
+    async def close(self) -> None:
+        """Stop. Appends that are in flight may still complete."""
+        await self._stream.close()
+        await self._stream.staged.close()
+        await self._requests.close()
+
+    def topic_statuses(self) -> tuple[TopicStatus, ...]:
+        """The lag of each topic, as far as it is known."""
+        lags: dict[str, list[int]] = {}
+        for partition, flow in self._stream.flows.items():
+            lags.setdefault(partition.topic, []).append(
+                max(0, flow.track.source_end_offset - flow.log.committed_offset)
+            )
+        return tuple(
+            TopicStatus(name=name, partitions=len(some), lag_records=sum(some)) for name, some in sorted(lags.items())
+        )
+
+    async def copy_cut(self) -> tuple[CutTopic, ...]:
+        """Take a cut, copy everything up to it, and seal it. Returns its followed topics.
+
+        Raises:
+            SourceFailed: the next call continues.
+            LogClusterError: the copier must be closed.
+        """
+        stream, journal = self._stream, self._journal
+        await stream.check()
+        ends = {partition: flow.track.end_offset for partition, flow in stream.flows.items()}
+        time_ms, state = self._context.clock.now_ms(), _State(journal)
+        cut = await self._cut(state)
+        topics = tuple(topic for topic in cut.topics if journal.head.options.selects(topic.name))
+        is_whole_cluster = not journal.head.options.topics
+        if is_whole_cluster and not journal.head.links:
+            await check_has_users(self._client, state.read)
+        marks = {
+            SourcePartition(topic.name, topic.topic_id, index): mark.end_offset
+            for topic in topics
+            for index, mark in enumerate(topic.partitions)
+        }
+        await stream.remove(partition for partition in stream.flows if partition not in marks)
+        await self._topics.run(topics)
+        await self._open([partition for partition in marks if partition not in stream.flows], cut.is_consistent)
+        self._aim(topics, marks, ends, time_ms)
+        if is_whole_cluster and topics:
+            await self._metadata.run(state.read)
+        if (error := await stream.reach_marks()) is not None:
+            raise SourceFailed(error)
+        await self._seal(topics, state, time_ms)
+        return topics
+
+    async def _cut(self, state: _State) -> SourceCut:
+        clock, head = self._context.clock, self._journal.head
+        started_ms = clock.monotonic_ms()
+        try:
+            cut = await self._source.cut(state.write)
+            source_id = await self._source.cluster_id()
+            names = {topic.name for topic in cut.topics}
+            if missing := [name for name in head.links if name not in names and head.options.selects(name)]:
+                await self._source.confirm_deleted(missing)
+        except LogClusterError as error:
+            await self._journal.write()  # raises if the standby was the cause
+            raise SourceFailed(error) from error
+        if source_id != head.source_id:
+            raise StandbyRefused(f"the source has become cluster {source_id}; it was cluster {head.source_id}")
+        self.cut_ms, self._source_warnings = clock.monotonic_ms() - started_ms, cut.warnings
+        return cut
+
+    async def _open(self, partitions: Sequence[SourcePartition], is_consistent: bool) -> None:
+        """Add flows. Their logs first receive what an earlier follower has sealed but not applied."""
+        if not partitions:
+            return
+        head = self._journal.head
+        keys = {partition: (head.links[partition.topic].standby_id, partition.partition) for partition in partitions}
+        logs: dict[LogKey, StandbyLog] = {}
+        flows: dict[SourcePartition, Flow] = {}
+        sealed = {} if head.seal is None else head.seal.marks
+
+        async def open_log(partition: SourcePartition) -> None:
+            topic_id, index = keys[partition]
+            leader = PartitionLeader(
+                self._context, partition.topic, bytes.fromhex(topic_id), index, timeout_ms=APPEND_TIMEOUT_MS
+            )
+            logs[topic_id, index] = await StandbyLog.open(leader, head.source_id, self._requests)
+
+        async def add_flow(partition: SourcePartition) -> None:
+            log = logs[keys[partition]]
+            tail = await log.tail()
+            track = Track(partition, log.end_offset, tail.stable_offset, tail.batch)
+            track.safe_offset = 0 if is_consistent else _ANY_OFFSET
+            flows[partition] = Flow(track, log)
+
+        self._context.metadata.add_topics(*dict.fromkeys(partition.topic for partition in partitions))
+        await for_each(partitions, open_log, count_max=OPENS_MAX)
+        if head.seal is not None and any(index < len(sealed.get(topic_id, ())) for topic_id, index in logs):
+            await apply_seal(self._journal, head.seal, logs)
+            await self._requests.wait_until(
+                lambda: all(log.committed_offset >= log.end_offset for log in logs.values())
+            )
+        await for_each(partitions, add_flow, count_max=OPENS_MAX)
+        self._stream.flows |= {partition: flows[partition] for partition in partitions}
+
+    def _aim(
+        self,
+        topics: Sequence[CutTopic],
+        marks: Mapping[SourcePartition, int],
+        ends: Mapping[SourcePartition, int],
+        time_ms: int,
+    ) -> None:
+        """Give each track its mark. `ends` are the offsets that had been copied before the cut."""
+        head = self._journal.head
+        overdue = {topic.name for topic in topics if _may_have_lost_tombstones(topic, head, time_ms)}
+        for partition, mark in marks.items():
+            if mark < ends.get(partition, 0):
+                reason = f"the source's partition {partition.partition} ends at offset {mark}, before {ends[partition]}"
+                raise diverged(partition.topic, reason)
+            track = self._stream.flows[partition].track
+            # Before the first seal there is nothing to promote, so no marker has to wait.
+            track.aim(mark, is_safe=head.seal is None)
+            track.needs_every_offset = partition.topic in overdue
+        self._stream.route()
+
+    async def _seal(self, topics: Sequence[CutTopic], state: _State, time_ms: int) -> None:
+        stream, journal = self._stream, self._journal
+        if self._offsets is None:
+            self._offsets = OffsetMirror(self._context, journal.head.source_id)
+            if (earlier := journal.head.seal) is not None:
+                await self._offsets.assume(sealed_sections(journal, earlier), sealed_partitions(journal.head, earlier))
+        marks = {journal.head.links[topic.name].standby_id: topic.partitions for topic in topics}
+        seal = Seal(time_ms, marks, state.blobs, blob_of(stream.staged.offsets))
+        warnings = (*self._source_warnings, *self._topics.warnings.values(), *self._metadata.warnings)
+        await journal.write(
+            seal=seal,
+            owned=await self._metadata.store_owned(),
+            topics=self.topic_statuses(),
+            problem=None,
+            warnings=warnings[:WARNINGS_MAX],
+        )
+        stream.staged.offsets.clear()
+        await apply_seal(journal, seal, {flow.log.key: flow.log for flow in stream.flows.values()})
+        await stream.reach_logs()
+        for flow in stream.flows.values():
+            flow.track.on_applied()
+        await self._offsets.run(state.read, sealed_partitions(journal.head, seal))
+        await journal.trim()
+
+
+def _may_have_lost_tombstones(topic: CutTopic, head: Head, time_ms: int) -> bool:
+    if not topic.is_compacted or head.seal is None or head.links[topic.name].standby_id not in head.seal.marks:
+        return False
+    return time_ms - head.seal.time_ms > TopicConfig.from_overrides(topic.config).delete_retention_ms

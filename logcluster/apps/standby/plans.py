@@ -1,0 +1,91 @@
+"""Decides which topics of the standby to create, continue and delete. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.standby.head import Head, Link
+from logcluster.apps.standby.tracks import diverged
+from logcluster.apps.standby.values import matches
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.model.errors import StandbyRefused
+
+_OTHERS_SHOWN_MAX: Final = 5
+
+
+class Existing(NamedTuple):
+    """A topic of the standby. `topic_id` is in hexadecimal, and `config` has the settings that are not defaults."""
+
+    topic_id: str
+    partition_count: int
+    config: Mapping[str, str]
+
+    @property
+    def standby_source(self) -> str:
+        return self.config.get(STANDBY_SOURCE_KEY, "")
+
+
+class Plan(NamedTuple):
+    """The topics to delete first, with their IDs, and the links that remain. A topic without a link is created."""
+
+    dropped: dict[str, str]
+    links: dict[str, Link]
+
+
+def plan_topics(
+    topics: Sequence[CutTopic], existing: Mapping[str, Existing], head: Head, *, own_id: str, recopy: tuple[str, ...]
+) -> Plan:
+    """Compare the followed topics of a cut with those of the standby.
+
+    A topic is deleted only if it is the copy of one that the source has deleted, or has diverged and matches `recopy`.
+
+    Raises:
+        StandbyDiverged: a topic cannot be continued.
+        StandbyRefused: the source is a standby of this cluster.
+    """
+    dropped = {name: one for name, one in head.dropped.items() if name in existing and existing[name].topic_id == one}
+    remaining = {name: one for name, one in existing.items() if name not in dropped}
+    links = {
+        name: link
+        for name, link in head.links.items()
+        if name in remaining and remaining[name].topic_id == link.standby_id
+    }
+    source_ids = {topic.topic_id.hex() for topic in topics}
+    for name, link in list(links.items()):
+        is_owned = remaining[name].standby_source == head.source_id
+        if is_owned and head.options.selects(name) and link.source_id not in source_ids:
+            dropped[name] = remaining.pop(name).topic_id
+            del links[name]
+    problems: dict[str, str] = {}
+    for topic in topics:
+        name = topic.name
+        if topic.standby_source.startswith(own_id) and name not in head.links:
+            raise StandbyRefused(
+                f"the source is a standby of this cluster: its topic {name!r} is a copy",
+                hint="the global --bootstrap or --profile names the standby, and --source the primary; to reverse "
+                "their roles, run `logcluster standby promote` on the standby first",
+            )
+        if (found := remaining.get(name)) is None:
+            continue
+        if not (reason := _divergence(topic, found, links.get(name), head.source_id)):
+            links[name] = Link(topic.topic_id.hex(), found.topic_id)
+        elif matches(name, recopy):
+            dropped[name] = found.topic_id
+            links.pop(name, None)
+        else:
+            problems[name] = reason
+    if problems:
+        first, *others = problems
+        more = ", ".join(others[:_OTHERS_SHOWN_MAX]) + (", ..." if len(others) > _OTHERS_SHOWN_MAX else "")
+        raise diverged(first, problems[first], others=more)
+    return Plan(dropped, links)
+
+
+def _divergence(topic: CutTopic, found: Existing, link: Link | None, source_id: str) -> str:
+    if found.standby_source != source_id:
+        return "this cluster has a topic of its own with that name"
+    if found.partition_count > len(topic.partitions):
+        return "it has more partitions than the source's"
+    return "" if link is None else link.divergence

@@ -1,0 +1,292 @@
+"""Promotes a standby: completes its last sealed cut, imports the state, and opens its topics."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.state import StateRestore, mqtt, sections
+from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
+from logcluster.apps.backup.state.definitions import read_definitions, restore_definitions
+from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore
+from logcluster.apps.backup.targets import CALLS_MAX
+from logcluster.apps.routing.entries import with_topics
+from logcluster.apps.standby.copier import OPENS_MAX, sealed_sections
+from logcluster.apps.standby.following import TIMEOUT_MS_DEFAULT, Follower
+from logcluster.apps.standby.head import Head, Seal
+from logcluster.apps.standby.journal import Journal, claim_journal, read_head
+from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
+from logcluster.apps.standby.plans import Existing
+from logcluster.apps.standby.source import Source
+from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
+from logcluster.apps.standby.values import Promotion
+from logcluster.client.client import Client
+from logcluster.client.connections import call
+from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
+from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
+from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
+from logcluster.record.header import iterate_headers
+from logcluster.runtime.window import for_each
+from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ClearStateRequest
+
+PROMOTING: Final = ".promoting"
+"""Appended to `standby.source`, which fences the appends and imports of every follower."""
+UNSEALED: Final = ".unsealed"
+"""The same for a topic that is not in the sealed cut, whose state is left as it is."""
+FORCE_HINT: Final = (
+    "if the source is lost, run `logcluster standby promote --force`, which gives up what has not been copied"
+)
+
+
+async def promote(client: Client, source: Source | None, *, timeout_ms: int = TIMEOUT_MS_DEFAULT) -> Promotion:
+    """Make a standby the primary. It fences the follower. After an interruption, call it again.
+
+    Args:
+        client: An open client of the standby.
+        source: The cluster that it follows, whose topics are made read-only and copied completely. With `None`, the
+            promotion is forced: the cluster continues from the last complete cut.
+        timeout_ms: How long a partition may be unavailable, or the source in use, in milliseconds.
+
+    Raises:
+        StandbyRefused: The cluster is not a standby, the source cannot be reached, or no copy is complete.
+        StandbyDiverged: A topic cannot be copied completely.
+        StandbyFenced: Another promotion has taken over.
+    """
+
+    def start(head: Head | None) -> Head:
+        if head is None:
+            raise StandbyRefused(
+                "this cluster is not a standby", hint="the global --bootstrap or --profile must name the standby"
+            )
+        if not head.is_following:
+            return head
+        if source is not None:
+            return replace(head, stage="switching", problem=None)
+        if head.seal is None:
+            raise StandbyRefused(
+                "the first copy is not complete, so the topics may hold parts of transactions, and no offsets",
+                hint=f"to use a topic nevertheless, run `logcluster topic alter NAME --unset {STANDBY_SOURCE_KEY}`",
+            )
+        return replace(head, stage="promoting", problem=None)
+
+    first = start(await read_head(client))
+    if source is not None and first.is_following:
+        await _check_source(source, first.source_id)
+    async with claim_journal(client, start) as journal:
+        follower = Follower(client, source, journal)
+
+        async def run() -> Promotion:
+            if source is not None and journal.head.is_following:
+                await _copy_the_rest(follower, source, client.cluster_id or "", timeout_ms)
+                await journal.write(stage="promoting", is_planned=True)
+            return await _Promoter(client, journal, timeout_ms).run()
+
+        return await follower.attend(run())
+
+
+async def _check_source(source: Source, expected_id: str) -> None:
+    try:
+        source_id = await source.cluster_id()
+    except LogClusterError as error:
+        raise StandbyRefused(f"the source cannot be reached: {error.message}", hint=FORCE_HINT) from error
+    if source_id != expected_id:
+        raise StandbyRefused(
+            f"this cluster is the standby of cluster {expected_id}, but the source is cluster {source_id}",
+            hint=f"check the address of the source; {FORCE_HINT}",
+        )
+
+
+async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeout_ms: int) -> None:
+    """Catch up while the source is in use, and then until a cut has only topics that were frozen before it."""
+    frozen: set[tuple[bytes, int]] | None = None
+    try:
+        while True:
+            topics = await follower.copy_cut(timeout_ms)
+            shapes = {(topic.topic_id, len(topic.partitions)) for topic in topics}
+            if frozen is not None and shapes <= frozen:
+                return await follower.stop_copying()
+            frozen = shapes
+            await source.freeze(topics, own_id, timeout_ms=timeout_ms)
+    except StandbyFenced:
+        raise
+    except LogClusterError as error:
+        state = "" if frozen is None else ", and topics of the source may be read-only"
+        hint = "; ".join(filter(None, [error.hint, "then run `logcluster standby promote` again", FORCE_HINT]))
+        raise type(error)(f"the cluster was not promoted{state}: {error.message}", hint=hint) from error
+
+
+class _Promoter:
+    """The steps from the stage `promoting` on. Each may be repeated."""
+
+    def __init__(self, client: Client, journal: Journal, timeout_ms: int) -> None:
+        assert journal.head.seal is not None
+        self._client = client
+        self._context = client._open()
+        self._journal = journal
+        self._timeout_ms = timeout_ms
+        self._seal: Seal = journal.head.seal
+        self._read_section = sealed_sections(journal, self._seal)
+        self._source_id = journal.head.source_id
+        self._token = self._source_id + PROMOTING
+        self._is_whole_cluster = not journal.head.options.topics
+        self._counts: dict[str, int] = {}
+        self._warnings: list[str] = []
+
+    async def run(self) -> Promotion:
+        journal = self._journal
+        if journal.head.stage == "promoted":
+            self._warnings.append("the cluster had already been promoted")
+        else:
+            await delete_topics(self._client, journal.head.dropped)
+            topics = await self._fence()
+            if journal.head.stage == "promoting":
+                await self._complete(topics)
+                # From here on clients may use some topics, so no state is imported again.
+                await journal.write(stage="opening")
+            await self._open(topics)
+            self._warnings += [text for text in journal.head.warnings if STANDBY_SOURCE_KEY not in text]
+            await journal.write(
+                stage="promoted", seal=Seal(self._seal.time_ms, {}, {}), owned=(), topics=(), warnings=()
+            )
+            await journal.trim()
+        return Promotion(
+            source_id=self._source_id,
+            is_planned=journal.head.is_planned,
+            cut_time_ms=self._seal.time_ms,
+            topics=tuple(journal.head.links),
+            counts=self._counts,
+            warnings=tuple(self._warnings),
+        )
+
+    async def _fence(self) -> dict[str, Existing]:
+        """Take the standby's topics from the followers, and return them with their new settings."""
+        own = {self._source_id, self._token, self._source_id + UNSEALED}
+        topics = {name: one for name, one in (await survey(self._client)).items() if one.standby_source in own}
+
+        async def fence(name: str) -> None:
+            topic = topics[name]
+            if topic.standby_source == self._source_id:
+                is_sealed = topic.topic_id in self._seal.marks
+                config = {STANDBY_SOURCE_KEY: self._token if is_sealed else self._source_id + UNSEALED}
+                await alter_topic(self._client, name, config, standby_source=self._source_id)
+                topics[name] = topic._replace(config=config)
+
+        await self._journal.write()
+        await for_each(list(topics), fence, count_max=CALLS_MAX)
+        return topics
+
+    async def _complete(self, topics: Mapping[str, Existing]) -> None:
+        sealed = {name: topic for name, topic in topics.items() if topic.standby_source == self._token}
+        self._note_incomplete(topics, sealed)
+        state = await self._open_state(sealed)
+        logs: dict[LogKey, StandbyLog] = {}
+        self._context.metadata.add_topics(*topics)
+
+        async def open_log(item: tuple[str, int]) -> None:
+            topic = topics[item[0]]
+            topic_id = bytes.fromhex(topic.topic_id)
+            leader = PartitionLeader(self._context, item[0], topic_id, item[1], timeout_ms=self._timeout_ms)
+            logs[topic.topic_id, item[1]] = await StandbyLog.open(leader, topic.standby_source, requests)
+
+        async with append_window() as requests:
+            partitions = [(name, index) for name, topic in topics.items() for index in range(topic.partition_count)]
+            await for_each(partitions, open_log, count_max=OPENS_MAX)
+            await apply_seal(self._journal, self._seal, logs)
+            await requests.drain()
+            await for_each(sorted(logs), lambda key: self._end_transactions(logs[key], state), count_max=OPENS_MAX)
+        await self._journal.write()
+        if sealed:
+            await self._clear_state()
+            await self._import_state(state, sealed)
+
+    def _note_incomplete(self, topics: Mapping[str, Existing], sealed: Mapping[str, Existing]) -> None:
+        links = self._journal.head.links
+        for name in topics:
+            if name not in sealed:
+                self._warnings.append(f"topic {name!r} was not in the last complete cut, so its state was not copied")
+        for name, link in links.items():
+            if name not in topics:
+                self._warnings.append(f"topic {name!r} no longer belonged to the standby, and was left as it is")
+            elif link.divergence:
+                self._warnings.append(f"topic {name!r} had diverged from the source: {link.divergence}")
+
+    async def _open_state(self, sealed: Mapping[str, Existing]) -> StateRestore:
+        found = [name for name in mqtt.TOPICS if name in self._seal.sections and self._is_whole_cluster]
+
+        async def opened(mqtt_sections: list[str]) -> StateRestore:
+            state = await StateRestore.open(
+                self._client,
+                self._read_section,
+                topics=None if self._is_whole_cluster else {name: name for name in sealed},
+                mqtt_sections=mqtt_sections,
+                standby_source=self._token,
+            )
+            await state.check()
+            return state
+
+        try:
+            return await opened(found)
+        except BackupRefused as error:
+            self._warnings.append(f"the MQTT sessions and retained messages were not copied: {error.message}")
+            return await opened([])
+
+    async def _end_transactions(self, log: StandbyLog, state: StateRestore) -> None:
+        """Append a marker for each open transaction: a commit if the cut had committed it, and otherwise an abort."""
+        topic_id, index = log.key
+        marks = self._seal.marks.get(topic_id, ())
+        if index < len(marks):
+            start_offset, end_offset = marks[index]
+            partition = state.partition(log.leader.topic, index, start_offset=start_offset, end_offset=end_offset)
+            partition.arrived |= await log.arrived(partition.in_flight)
+        else:
+            partition = PartitionRestore(Outcomes({}, cut_time_ms=self._seal.time_ms), start_offset=0, end_offset=0)
+        async for batch in log.unstable_batches():
+            partition.filter(batch)
+        markers = partition.close(log_end_offset=log.end_offset)
+        for _ in iterate_headers(markers):
+            self._counts["ended_transactions"] = self._counts.get("ended_transactions", 0) + 1
+        await log.append(markers)
+
+    async def _clear_state(self) -> None:
+        """Delete what the cluster has from its time as a primary."""
+        internal = await self._client.admin.list_topics(include_internal=True)
+        names = (QUEUE_TOPIC, SCHEDULE_TOPIC, *([TRANSACTION_TOPIC] if self._is_whole_cluster else []))
+
+        async def clear(item: tuple[str, int]) -> None:
+            name, index = item
+            request = ClearStateRequest(topic=name, partition=index, standby_source=self._token)
+            leader = PartitionLeader(self._context, name, internal[name].topic_id, index, timeout_ms=self._timeout_ms)
+            await leader.ask(lambda stubs, left_ms: call(stubs.backup_state.ClearState, request, timeout_ms=left_ms))
+
+        shards = [
+            (name, index) for name in names if name in internal for index in range(len(internal[name].partitions))
+        ]
+        await for_each(shards, clear, count_max=CALLS_MAX)
+
+    async def _import_state(self, state: StateRestore, sealed: Mapping[str, Existing]) -> None:
+        counts = await state.import_state()
+        self._counts |= {kind: count for kind, count in counts.items() if not kind.endswith("_settings")}
+        self._counts |= await state.import_mqtt(bytes.fromhex(sealed[max(sealed)].topic_id))
+        if sections.DEFINITIONS in self._seal.sections:
+            saved = await read_definitions(self._read_section)
+            definitions = with_topics(saved, set(sealed), with_all_exchanges=self._is_whole_cluster)
+            self._counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
+        queues = [queue for name, queue in (await read_cloud_queues(self._read_section)).items() if name in sealed]
+        self._counts |= await restore_cloud_queues(self._context, queues, self._warnings, self._token)
+        self._warnings += state.warnings
+
+    async def _open(self, topics: Mapping[str, Existing]) -> None:
+        """The MQTT shards stay closed for as long as the last sealed topic does, so that one comes last."""
+        names = sorted(topics, key=lambda name: (topics[name].standby_source == self._token, name))
+
+        async def open_topic(name: str) -> None:
+            await alter_topic(
+                self._client, name, {}, unset=[STANDBY_SOURCE_KEY], standby_source=topics[name].standby_source
+            )
+
+        await for_each(names[:-1], open_topic, count_max=CALLS_MAX)
+        await for_each(names[-1:], open_topic, count_max=1)

@@ -1,0 +1,143 @@
+"""Creates, changes and deletes the topics of the standby."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.backup.targets import CALLS_MAX, fit_replication
+from logcluster.apps.standby.head import Link
+from logcluster.apps.standby.journal import Journal
+from logcluster.apps.standby.plans import Existing, plan_topics
+from logcluster.client.admin.calls import AdminCalls
+from logcluster.client.client import Client
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
+from logcluster.runtime.window import for_each
+from logcluster.wire.gen.logcluster.v1.admin_pb2 import AlterTopicConfigRequest
+
+_TIERING_PREFIXES: Final = ("remote.", "local.retention.")
+
+
+async def survey(client: Client, known: Mapping[str, Existing] | None = None) -> dict[str, Existing]:
+    """Return the user topics of a cluster. The settings of those that are `known` are not read again."""
+    listed = await client.admin.list_topics()
+    found: dict[str, Existing] = {}
+
+    async def look(name: str) -> None:
+        topic_id, before = listed[name].topic_id.hex(), (known or {}).get(name)
+        with suppress(UnknownTopicOrPartition):
+            if before is not None and before.topic_id == topic_id:
+                config = before.config
+            else:
+                entries = await client.admin.describe_config(name)
+                config = {key: entry.value for key, entry in entries.items() if not entry.is_default}
+            found[name] = Existing(topic_id, len(listed[name].partitions), config)
+
+    await for_each(listed, look, count_max=CALLS_MAX)
+    return dict(sorted(found.items()))
+
+
+async def delete_topics(client: Client, topic_ids: Mapping[str, str]) -> None:
+    """Delete topics, unless their names belong to other topics by now."""
+
+    async def delete(name: str) -> None:
+        with suppress(UnknownTopicId):
+            await client.admin.delete_topic(name, missing_ok=True, topic_id=bytes.fromhex(topic_ids[name]))
+
+    await for_each(topic_ids, delete, count_max=CALLS_MAX)
+
+
+async def alter_topic(
+    client: Client, name: str, config: Mapping[str, str], *, unset: Sequence[str] = (), standby_source: str
+) -> None:
+    """Change the settings of a topic. The controller refuses unless it still has this `standby.source`."""
+    request = AlterTopicConfigRequest(topic=name, set=config, unset=unset, if_standby_source=standby_source)
+    await AdminCalls(client._open()).ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
+
+
+class TopicMirror:
+    """Keeps the topics of the standby like those of the source.
+
+    Attributes:
+        warnings: by topic name.
+    """
+
+    def __init__(self, client: Client, journal: Journal, recopy: tuple[str, ...]) -> None:
+        self.warnings: dict[str, str] = {}
+        self._client = client
+        self._journal = journal
+        self._recopy = recopy
+        self._existing: dict[str, Existing] = {}
+        self._mirrored: dict[str, object] | None = None
+        self._broker_count = 0
+
+    async def run(self, topics: Sequence[CutTopic]) -> None:
+        """Give each topic a link in the journal, and a copy with the same partitions and settings.
+
+        Raises:
+            LogClusterError: as `plan_topics`, or the standby refused a change.
+        """
+        shapes: dict[str, object] = {one.name: (one.topic_id, len(one.partitions), one.config) for one in topics}
+        if shapes == self._mirrored:
+            return
+        client, journal = self._client, self._journal
+        self._existing = await survey(client, self._existing)
+        self._broker_count = sum(not broker.is_gateway for broker in await client.admin.list_brokers())
+        dropped, links = plan_topics(
+            topics, self._existing, journal.head, own_id=client.cluster_id or "", recopy=self._recopy
+        )
+        # A promotion completes these deletions, so a follower that is delayed from here on deletes nothing in use.
+        await journal.write(dropped=dropped, links=dict(links))
+        await delete_topics(client, dropped)
+
+        async def mirror(topic: CutTopic) -> None:
+            if topic.name not in links:
+                await self._with_fallback(topic, self._create)
+                links[topic.name] = Link(topic.topic_id.hex(), self._existing[topic.name].topic_id)
+            elif shapes[topic.name] != (self._mirrored or {}).get(topic.name):
+                await self._with_fallback(topic, self._update)
+
+        await for_each(topics, mirror, count_max=CALLS_MAX)
+        await journal.write(dropped={}, links=dict(sorted(links.items())))
+        self.warnings = {name: text for name, text in self.warnings.items() if name in shapes}
+        self._mirrored = shapes
+
+    async def _with_fallback(
+        self, topic: CutTopic, change: Callable[[CutTopic, int, dict[str, str]], Awaitable[None]]
+    ) -> None:
+        """Make a change. A standby without an object store keeps all records on its disks."""
+        factor, config = fit_replication(topic.replication_factor, topic.config, self._broker_count)
+        config[STANDBY_SOURCE_KEY] = self._journal.head.source_id
+        self.warnings.pop(topic.name, None)
+        try:
+            try:
+                await change(topic, factor, config)
+            except InvalidConfig as error:
+                if "missing_setting" not in error.facts:
+                    raise
+                self.warnings[topic.name] = f"topic {topic.name!r} is not tiered here: no broker has tiering.url"
+                local = {key: value for key, value in config.items() if not key.startswith(_TIERING_PREFIXES)}
+                await change(topic, factor, local)
+        except LogClusterError as error:
+            message = f"topic {topic.name!r} cannot be copied: {error.message}"
+            raise type(error)(message, hint=error.hint, **error.facts) from error
+
+    async def _create(self, topic: CutTopic, factor: int, config: dict[str, str]) -> None:
+        count = len(topic.partitions)
+        facts = await self._client.admin.create_topic(
+            topic.name, partitions=count, replication_factor=factor, config=config
+        )
+        self._existing[topic.name] = Existing(facts.topic_id.hex(), count, config)
+
+    async def _update(self, topic: CutTopic, _factor: int, config: dict[str, str]) -> None:
+        found, count = self._existing[topic.name], len(topic.partitions)
+        changed = {key: value for key, value in config.items() if found.config.get(key) != value}
+        removed = [key for key in found.config if key not in config]
+        if changed or removed:
+            await alter_topic(self._client, topic.name, changed, unset=removed, standby_source=found.standby_source)
+        if found.partition_count < count:
+            await self._client.admin.create_partitions(topic.name, count)
+        self._existing[topic.name] = Existing(found.topic_id, count, config)

@@ -1,0 +1,208 @@
+"""Decides where each fetched batch of a partition goes: to the standby's log, to the journal, or nowhere yet. Pure.
+
+A log cannot be truncated, so a marker may reach it only when the whole transaction is durable on the standby. That is
+so for the markers below the marks of a sealed cut. Abort markers wait too: once compaction has removed a commit marker,
+any later marker stands for it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from logcluster.apps.standby.source import Fetched, SourcePartition, Wanted
+from logcluster.model.errors import CorruptMessage, StandbyDiverged
+from logcluster.record.control import ControlType, build_control_batch
+from logcluster.record.header import HEADER_SIZE_BYTES, BatchHeader, check_crc, iterate_headers, read_header
+from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
+
+_NO_PRODUCER_ID: Final = RESTORED_PRODUCER_ID_MIN - 1
+"""No cluster gets as far as allocating it."""
+
+
+class Taken(NamedTuple):
+    """Batches for the log, and those after them for the journal. The log starts at `start_offset` once it has both."""
+
+    direct: bytes = b""
+    staged: bytes = b""
+    start_offset: int = 0
+
+
+def diverged(topic: str, reason: str, *, others: str = "") -> StandbyDiverged:
+    """The error for a topic whose copy cannot be continued."""
+    return StandbyDiverged(
+        f"topic {topic!r} has diverged from the source: {reason}" + (f"; so have {others}" if others else ""),
+        hint=f"to delete this cluster's topic and copy it again, run `logcluster standby follow` with `--once --recopy "
+        f"{topic}`; to keep it, add `--exclude {topic}`",
+        topic=topic,
+        reason=reason,
+    )
+
+
+@dataclass(slots=True)
+class Track:
+    """The progress of one partition.
+
+    Attributes:
+        end_offset: the offset after the batches that were taken.
+        stable_offset: the last stable offset of the standby's log when the track began.
+        tail: the last batch of the standby's log, until it has been compared with the source's.
+        safe_offset: markers below it may go to the log.
+        mark: the partition's end at the cut that is being copied.
+        direct_offset: the offset after the batches that went to the log. Those from there on are staged.
+        is_blocked: nothing more can be taken before the next cut or seal.
+        needs_every_offset: compaction may have removed a tombstone that was not copied, so a gap is a divergence.
+    """
+
+    partition: SourcePartition
+    end_offset: int
+    stable_offset: int
+    tail: bytes = b""
+    safe_offset: int = 0
+    mark: int = 0
+    direct_offset: int = 0
+    source_end_offset: int = 0
+    is_blocked: bool = False
+    needs_every_offset: bool = False
+    _source_start_offset: int = 0
+    _last_epoch: int = -1
+    _has_transactions: bool = False
+
+    def __post_init__(self) -> None:
+        self.direct_offset = self.end_offset
+        self._has_transactions = self.stable_offset < self.end_offset
+
+    @property
+    def has_reached_mark(self) -> bool:
+        return self.end_offset >= self.mark and not self.tail
+
+    def wanted(self) -> Wanted:
+        """The next fetch."""
+        offset = max(self.end_offset - bool(self.tail), self._source_start_offset)
+        return Wanted(self.partition, offset, self._last_epoch, self.stable_offset)
+
+    def aim(self, mark: int, *, is_safe: bool) -> None:
+        """Copy up to a new cut. With `is_safe`, its markers need not wait for the seal."""
+        self.mark, self.is_blocked = mark, self._is_staging and self.end_offset >= mark
+        self.source_end_offset = max(self.source_end_offset, mark)
+        if is_safe:
+            self.safe_offset = max(self.safe_offset, mark)
+
+    def on_applied(self) -> None:
+        """The cut is sealed, and the staged batches are in the log."""
+        self.direct_offset = self.end_offset
+        self.aim(self.mark, is_safe=True)
+
+    def take(self, fetched: Fetched) -> Taken:
+        """Divide the response to `wanted`. What is not taken is fetched again.
+
+        Raises:
+            StandbyDiverged: the source's log does not continue the standby's.
+            CorruptMessage: a batch is damaged. Nothing was taken.
+        """
+        if fetched.is_truncated:
+            raise self._diverged(f"lost records that the standby has, up to offset {self.end_offset}")
+        data, batches = fetched.batches, list(iterate_headers(fetched.batches))
+        for position, header in batches:
+            if not check_crc(data, position, header):
+                raise CorruptMessage(
+                    f"the batch at offset {header.base_offset} of {self.partition} has an invalid checksum"
+                )
+        self.source_end_offset = max(self.source_end_offset, fetched.end_offset)
+        if fetched.start_offset > self.wanted().offset:
+            self._source_start_offset, self._last_epoch, self.tail = fetched.start_offset, -1, b""
+            if fetched.start_offset < fetched.end_offset:
+                return Taken()  # the first batch may start below the log start offset
+        if self.tail and batches:
+            self._compare(data, batches[0][1])
+        direct: list[bytes] = []
+        staged: list[bytes] = []
+        start_offset = self._source_start_offset if self._source_start_offset > self.end_offset else 0
+        if start_offset and (batches or start_offset >= fetched.end_offset):
+            self._skip_to(min(start_offset, batches[0][1].base_offset) if batches else start_offset, direct, staged)
+        for position, header in batches:
+            if not self._take_batch(data[position : position + header.size_bytes], header, direct, staged):
+                break
+        self.is_blocked = self.is_blocked or (self._is_staging and self.end_offset >= self.mark)
+        return Taken(b"".join(direct), b"".join(staged), start_offset)
+
+    @property
+    def _is_staging(self) -> bool:
+        return self.direct_offset < self.end_offset
+
+    def _take_batch(self, batch: bytes, header: BatchHeader, direct: list[bytes], staged: list[bytes]) -> bool:
+        base_offset, next_offset = header.base_offset, header.next_offset
+        if next_offset > self.end_offset:
+            if self.needs_every_offset and (
+                base_offset > self.end_offset or header.record_count <= header.last_offset_delta
+            ):
+                raise self._diverged(
+                    "was compacted after delete.retention.ms, so the standby may have missed deletions"
+                )
+            must_wait = self._is_staging or (header.is_control and base_offset >= self.safe_offset)
+            if must_wait and base_offset >= self.mark:
+                if self.end_offset < self.mark:
+                    self._add(padding_batch(self.mark), self.mark, direct, staged)
+                self.is_blocked = True
+                return False
+            if base_offset < self.end_offset:
+                if header.record_count:
+                    raise self._diverged(f"has no batch that starts at offset {self.end_offset}")
+                batch = padding_batch(next_offset)
+            self._has_transactions = self._has_transactions or header.is_transactional
+            self._add(batch, next_offset, staged if must_wait else direct, staged)
+        self._last_epoch = header.leader_epoch
+        return True
+
+    def _add(self, batch: bytes, next_offset: int, preferred: list[bytes], staged: list[bytes]) -> None:
+        if self._is_staging or preferred is staged:
+            staged.append(batch)
+        else:
+            preferred.append(batch)
+            self.direct_offset = next_offset
+        self.end_offset = next_offset
+
+    def _skip_to(self, offset: int, direct: list[bytes], staged: list[bytes]) -> None:
+        """Cover records that the source has deleted. A marker ends the transactions whose markers went with them."""
+        if offset <= self.end_offset:
+            return
+        filler = padding_batch(offset)
+        if self._has_transactions:
+            filler = build_control_batch(
+                ControlType.ABORT,
+                producer_id=_NO_PRODUCER_ID,
+                producer_epoch=0,
+                coordinator_epoch=0,
+                timestamp_ms=-1,
+                base_offset=offset - 1,
+                stable_offset=offset,
+            )
+        self._add(filler, offset, direct, staged)
+
+    def _compare(self, data: bytes, header: BatchHeader) -> None:
+        own = read_header(self.tail)
+        if header.base_offset < self.end_offset and not is_same_batch(self.tail, own, data, header):
+            raise self._diverged(f"has other records at offset {own.base_offset}")
+        self.tail = b""
+
+    def _diverged(self, what: str) -> StandbyDiverged:
+        return diverged(self.partition.topic, f"the source's partition {self.partition.partition} {what}")
+
+
+def is_same_batch(first: bytes, first_header: BatchHeader, second: bytes, second_header: BatchHeader) -> bool:
+    """Whether two logs can have these batches from one append. Either may have been compacted or copied since."""
+    if not (first_header.record_count and second_header.record_count):
+        return True
+    if _identity(first_header) != _identity(second_header):
+        return False
+    is_whole = first_header.record_count == second_header.record_count == first_header.last_offset_delta + 1
+    if not is_whole or first_header.is_control:
+        return True
+    return first_header.max_timestamp_ms == second_header.max_timestamp_ms and (
+        first[HEADER_SIZE_BYTES : first_header.size_bytes] == second[HEADER_SIZE_BYTES : second_header.size_bytes]
+    )
+
+
+def _identity(header: BatchHeader) -> tuple[int, ...]:
+    producer_id = header.producer_id % RESTORED_PRODUCER_ID_MIN
+    return header.base_offset, header.next_offset, header.is_control, producer_id, header.base_sequence
