@@ -38,7 +38,8 @@ RETRY_MS: Final = 100
 WAIT_MS_MAX: Final = 60_000
 _EXTENT_SIZE_BYTES: Final = 450
 _INDEX_EXPANSION: Final = 12
-"""Estimates of the memory of parsed objects: per extent, and per byte of an index."""
+_ENTRY_SIZE_BYTES: Final = 700
+"""Estimates of memory: per parsed extent, per byte of an index, and per cache entry."""
 
 
 class RemoteReader:
@@ -148,7 +149,7 @@ class RemoteReader:
             if offset < extent.base_offset:
                 raise damaged(range(offset, extent.base_offset), "they were never uploaded")
             if not extent.is_page:
-                size_bytes = extent.index_size_bytes * _INDEX_EXPANSION
+                size_bytes = extent.index_size_bytes * _INDEX_EXPANSION + _ENTRY_SIZE_BYTES
                 index = self._indexes.get(folder.path(extent.name), size_bytes, partial(folder.index, extent))
                 if index is None:
                     return None
@@ -170,7 +171,7 @@ class RemoteReader:
             self._status.read_bytes += entry.size_bytes
             return block
 
-        return (folder.path(segment.name), entry.position), entry.size_bytes, load
+        return (folder.path(segment.name), entry.position), entry.size_bytes + _ENTRY_SIZE_BYTES, load
 
     def _read_ahead(self, replica: Replica, offset: int) -> None:
         end_offset = min(replica.remote.end_offset, replica.log.log_start_offset)
