@@ -77,7 +77,11 @@ class BackupStateServicer(backup_state_pb2_grpc.BackupStateServiceServicer):
     ) -> pb.ImportStateResponse:
         entities = [[(record.key, record.value) for record in entity.records] for entity in request.entities]
         results = await self._requests.import_state(
-            caller_of(context), request.topic, entities, timeout_ms=remaining_ms(context)
+            caller_of(context),
+            request.topic,
+            entities,
+            standby_source=request.standby_source,
+            timeout_ms=remaining_ms(context),
         )
         return pb.ImportStateResponse(
             results=[
@@ -89,6 +93,16 @@ class BackupStateServicer(backup_state_pb2_grpc.BackupStateServiceServicer):
             ]
         )
 
+    async def ClearState(self, request: pb.ClearStateRequest, context: Context) -> pb.ClearStateResponse:  # noqa: N802
+        await self._requests.clear_state(
+            caller_of(context),
+            request.topic,
+            request.partition,
+            standby_source=request.standby_source,
+            timeout_ms=remaining_ms(context),
+        )
+        return pb.ClearStateResponse()
+
     async def ExportCloudQueues(  # noqa: N802
         self, request: pb.ExportCloudQueuesRequest, context: Context
     ) -> pb.ExportCloudQueuesResponse:
@@ -98,7 +112,9 @@ class BackupStateServicer(backup_state_pb2_grpc.BackupStateServiceServicer):
     async def ImportCloudQueue(  # noqa: N802
         self, request: pb.ImportCloudQueueRequest, context: Context
     ) -> pb.ImportCloudQueueResponse:
-        await self._requests.import_cloud_queue(caller_of(context), definition_from_proto(request.queue))
+        await self._requests.import_cloud_queue(
+            caller_of(context), definition_from_proto(request.queue), standby_source=request.standby_source
+        )
         return pb.ImportCloudQueueResponse()
 
 

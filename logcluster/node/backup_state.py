@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from logcluster.api.backup_state_service import BackupStateServicer
+from logcluster.broker.backup.clearing import StateClearing
 from logcluster.broker.backup.cloud_queues import CloudQueueBackups
 from logcluster.broker.backup.cuts import LocalCuts
 from logcluster.broker.backup.imports import ImportTarget, StateImports
@@ -40,7 +41,9 @@ class BackupState(Component):
             targets, schedules=schedules.host, mqtt=MqttImports(mqtt.host, mqtt.internal_topics), image=context.image
         )
         cloud = CloudQueueBackups(require(CatalogComponent).catalog, context.loader)
-        self._requests = BackupStateRequests(self.cuts, imports, cloud, access=context.access)
+        cleared = {item.topic.name: item.runtime for item in (require(Queues), schedules, require(Transactions))}
+        clearing = StateClearing(cleared, schedules=schedules.dispatcher, image=context.image)
+        self._requests = BackupStateRequests(self.cuts, imports, clearing, cloud, access=context.access)
 
     def add_services(self, server: RpcServer) -> None:
         servicer = BackupStateServicer(self._requests)

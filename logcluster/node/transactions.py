@@ -87,7 +87,9 @@ class Transactions(Component):
             stored=StoredIds(shared.store, codec),
             sweep_interval_ms=section.id_expiration_check_interval_ms,
         )
-        self.prepared = LocalPreparedHost(coordinator, self.runtime, codec=codec, clock=clock, scope=self._scope)
+        self.prepared = LocalPreparedHost(
+            coordinator, self.runtime, codec=codec, image=context.image, clock=clock, scope=self._scope
+        )
         client = CoordinatorClient(
             topic, local=self.host.add, broker_id=context.node_id, channels=channels, clock=clock
         )

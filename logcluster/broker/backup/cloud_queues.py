@@ -8,9 +8,10 @@ from typing import Final
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.core.catalog import cloud_rules
-from logcluster.core.catalog.cloud_entries import ATTRIBUTE_NAMES, CloudEntry, Create
+from logcluster.core.catalog.cloud_entries import ATTRIBUTE_NAMES, Alter, CloudEntry, Create
 from logcluster.core.catalog.state import size_of
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.standby_topics import accepts_import
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.limits import KIB
 
@@ -20,7 +21,7 @@ METADATA_WAIT_MS: Final = 5_000
 
 
 class CloudQueueBackups:
-    """Checks no ACLs. Only a topic that is being restored can be adopted, so an import cannot change a queue in use."""
+    """Checks no ACLs. Only the topic of a restore or a standby is adopted, so no queue in use can be changed."""
 
     def __init__(self, catalog: Catalog, metadata: MetadataLoader) -> None:
         self._catalog, self._metadata = catalog, metadata
@@ -37,8 +38,8 @@ class CloudQueueBackups:
                 break
         return page
 
-    async def restore(self, entry: CloudEntry) -> None:
-        """Create a queue on its restored topic.
+    async def restore(self, entry: CloudEntry, standby_source: str) -> None:
+        """Create a queue on its restored topic. A standby also replaces the attributes and tags of an existing one.
 
         Raises:
             InvalidRequest: the definition is invalid, or the topic is not being restored.
@@ -47,9 +48,21 @@ class CloudQueueBackups:
 
         def is_restoring(image: MetadataImage) -> bool:
             topic = image.topic_by_name(entry.topic)
-            return topic is not None and bool(topic.config.get("restore.id"))
+            return topic is not None and accepts_import(topic, standby_source)
 
         cloud_rules.check_entry(entry)
         if not await self._metadata.wait_until(is_restoring, timeout_ms=METADATA_WAIT_MS):
             raise InvalidRequest(f"topic {entry.topic!r} is not being restored", topic=entry.topic)
-        await self._catalog.change_cloud_queue(entry, Create(entry, ATTRIBUTE_NAMES, is_restored=True))
+        compared = () if standby_source else ATTRIBUTE_NAMES
+        stored = await self._catalog.change_cloud_queue(entry, Create(entry, compared, is_restored=True))
+        if standby_source and (stored.attributes, stored.tags) != (entry.attributes, entry.tags):
+            await self._catalog.change_cloud_queue(stored, _replacing(stored, entry))
+
+
+def _replacing(stored: CloudEntry, wanted: CloudEntry) -> Alter:
+    attributes = {
+        name: value
+        for name in ATTRIBUTE_NAMES
+        if (value := getattr(wanted.attributes, name)) != getattr(stored.attributes, name)
+    }
+    return Alter(attributes, {**dict.fromkeys(stored.tags), **wanted.tags}, wanted.modified_ms)

@@ -1,7 +1,7 @@
 """Validates restored state, and passes it to the coordinators on this broker.
 
-Offsets, queues and schedules are accepted only for a topic that is being restored. An import therefore cannot change
-the state of a topic in use, even if it is repeated or delayed.
+Offsets, queues and schedules are accepted only for a topic that is being restored, or that has the importing standby's
+`standby.source`. An import therefore cannot change the state of a topic in use, even if it is repeated or delayed.
 """
 
 from __future__ import annotations
@@ -34,14 +34,15 @@ from logcluster.core.coordinators.schedules.records import (
 )
 from logcluster.core.coordinators.transactions.prepared import check_token
 from logcluster.core.coordinators.transactions.records import ContentRecord, PreparedRecord
-from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.core.metadata.image import MetadataImage, TopicImage
+from logcluster.core.metadata.standby_topics import accepts_import, require_following
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
-from logcluster.model.ids import TopicIdPartition
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id, check_schedule_name
 
 Pairs = Sequence[tuple[bytes, bytes]]
+Handler = Callable[[Any, int, int], Result[Any, None]]
 Record = TypeVar("Record")
 
 
@@ -90,21 +91,23 @@ class StateImports:
             raise InvalidRequest(f"the topic must be one of {', '.join([*self._targets, *self._mqtt.topics])}")
         await self._targets[topic].topic.ensure()
 
-    async def store(self, topic: str, pairs: Pairs, *, timeout_ms: int) -> ImportResult:
+    async def store(self, topic: str, pairs: Pairs, *, standby_source: str, timeout_ms: int) -> ImportResult:
         """Store the records of one entity. Cancellation: they may be stored."""
         if topic in self._mqtt.topics:
-            return await self._store_mqtt(topic, pairs)
+            return await self._store_mqtt(topic, pairs, standby_source)
         target, name = self._targets[topic], ""
         try:
             names = {target.codec.entity_of(key) for key, _ in pairs}
             if len(names) != 1:
                 raise InvalidRequest(f"the records must belong to one entity, not to {len(names)}")
             (name,) = names
-            records = [target.codec.decode(key, value) for key, value in pairs]
+            may_delete = bool(standby_source) and topic == GROUP_TOPIC
+            records = [target.codec.decode(key, None if may_delete and not value else value) for key, value in pairs]
             if topic == SCHEDULE_TOPIC and not is_recurring(name):
-                await self._store_schedules(name, records, timeout_ms)
+                await self._store_schedules(name, records, standby_source, timeout_ms)
             else:
-                await target.runtime.submit(name, self._handler(topic, name, records), timeout_ms=timeout_ms)
+                handler = self._handler(topic, name, records, standby_source)
+                await target.runtime.submit(name, handler, timeout_ms=timeout_ms)
         except LogClusterError as error:
             coordinator_id = None
             with suppress(LogClusterError):
@@ -112,24 +115,26 @@ class StateImports:
             return ImportResult(name, error, coordinator_id)
         return ImportResult(name)
 
-    async def _store_mqtt(self, topic: str, pairs: Pairs) -> ImportResult:
+    async def _store_mqtt(self, topic: str, pairs: Pairs, source: str) -> ImportResult:
         mark = RestoreMark(b"", -1, 0)
         try:
             mark = self._mqtt.mark_of(topic, pairs)
+            if (found := self._image().topics.get(TopicId(mark.topic_id))) is not None:
+                _check_topic(found, source)
             await self._mqtt.store(topic, mark, pairs[1:])
         except LogClusterError as error:
             return ImportResult(f"{topic}-{mark.partition}", error, self._mqtt.leader_id(topic, mark.partition))
         return ImportResult(f"{topic}-{mark.partition}")
 
-    def _handler(self, topic: str, name: str, records: list[Any]) -> Callable[[Any, int, int], Result[Any, None]]:
+    def _handler(self, topic: str, name: str, records: list[Any], source: str) -> Handler:
         if topic == GROUP_TOPIC:
             check_group_id(name)
             offsets = _only(OffsetRecord, records)
             for offset in offsets:
-                self._check_restoring(offset.partition)
+                self._check_restoring(offset.partition, source)
             return lambda group, _now_ms, wall_ms: restore_offsets(group, offsets, wall_ms)
         if topic == QUEUE_TOPIC:
-            self._check_queue(name)
+            self._check_queue(name, source)
             state, histories = _only(StateRecord, records[:1])[0].value, _only(HistoryRecord, records[1:])
             if state is None or (progress := state.progress) is None:
                 raise InvalidRequest("a restored queue must have progress")
@@ -138,30 +143,32 @@ class StateImports:
                 raise InvalidRequest("a restored queue record must not belong to a transaction")
             return lambda queue, _now_ms, wall_ms: restore_queue(queue, progress, histories, wall_ms)
         if topic == SCHEDULE_TOPIC:
-            return self._recurring_handler(name, records)
+            return self._recurring_handler(name, records, source)
         check_token(name)
+        if source:
+            require_following(self._image(), source)
         prepared = _only(PreparedRecord, records[-1:])[0].value
         content = b"".join(record.value or b"" for record in _only(ContentRecord, records[:-1]))
         assert prepared is not None
         return lambda entity, _now_ms, wall_ms: restore_prepared(entity, prepared, content, wall_ms)
 
-    def _recurring_handler(self, name: str, records: list[Any]) -> Callable[[Any, int, int], Result[Any, None]]:
+    def _recurring_handler(self, name: str, records: list[Any], source: str) -> Handler:
         check_schedule_name(schedule_name(name))
         match records:
             case [DefinitionRecord(_, definition), ProgressRecord(_, progress)] if definition and progress:
-                self._check_restoring(TopicIdPartition(definition.topic_id, 0))
+                self._check_restoring(TopicIdPartition(definition.topic_id, 0), source)
                 return lambda timeline, _now_ms, wall_ms: recurring.restore(timeline, definition, progress, wall_ms)
         raise InvalidRequest("a restored recurring schedule must consist of its definition and its progress")
 
-    async def _store_schedules(self, name: str, records: list[Any], timeout_ms: int) -> None:
+    async def _store_schedules(self, name: str, records: list[Any], source: str, timeout_ms: int) -> None:
         partition = partition_of_timeline(name)
         if timeline_name(partition) != name:
             raise InvalidRequest(f"invalid timeline name {name!r}")
-        self._check_restoring(partition)
+        self._check_restoring(partition, source)
         contents = [(record.key, record.content or b"") for record in _only(ScheduledRecord, records)]
         await self._schedules.restore(partition, contents, timeout_ms=timeout_ms)
 
-    def _check_queue(self, name: str) -> None:
+    def _check_queue(self, name: str, source: str) -> None:
         try:
             queue = queue_of(name)
         except ValueError:
@@ -169,16 +176,19 @@ class StateImports:
         if queue is None or name_of(queue) != name:
             raise InvalidRequest(f"invalid queue name {name!r}")
         check_group_id(queue.group)
-        self._check_restoring(TopicIdPartition(queue.topic_id, queue.partition))
+        self._check_restoring(TopicIdPartition(queue.topic_id, queue.partition), source)
 
-    def _check_restoring(self, partition: TopicIdPartition) -> None:
+    def _check_restoring(self, partition: TopicIdPartition, source: str) -> None:
         topic = self._image().topics.get(partition.topic_id)
         if topic is None or partition.partition not in topic.partitions:
             raise NotReady(f"this broker does not know partition {partition}")
-        if not TopicConfig.from_overrides(topic.config).restore_id:
-            raise InvalidRequest(
-                f"state cannot be imported for topic {topic.name!r}, because it is not being restored", topic=topic.name
-            )
+        _check_topic(topic, source)
+
+
+def _check_topic(topic: TopicImage, standby_source: str) -> None:
+    if not accepts_import(topic, standby_source):
+        reason = f"its standby.source is not {standby_source!r}" if standby_source else "it is not being restored"
+        raise InvalidRequest(f"state cannot be imported for topic {topic.name!r}, because {reason}", topic=topic.name)
 
 
 def _only(kind: type[Record], records: list[Any]) -> list[Record]:

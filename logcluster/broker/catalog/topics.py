@@ -1,7 +1,8 @@
 """Creates the topics of pending queues and deletes those of deleted queues, including a predecessor's unfinished work.
 
 It also keeps the settings of cloud queues equal to their entries, whichever of the two has changed.
-Every step may be repeated. A topic is touched only if its `queue.group` equals its name.
+Every step may be repeated. A topic is touched only if its `queue.group` equals its name. The topic of a standby
+belongs to its follower, so it is neither deleted nor kept in step.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ from logcluster.core.controller.requests import (
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.named_queues import catalog_epoch_of
+from logcluster.core.metadata.standby_topics import standby_source_of
 from logcluster.model.errors import (
     LogClusterError,
     PreconditionFailed,
@@ -155,7 +157,9 @@ class QueueTopics:
 
     def _is_outdated(self, topic: str) -> bool:
         queue, image = self._state.by_topic.get(topic), self._metadata.image
-        return queue is not None and queue.topic_id in image.topics and not has_settings(self._effective(queue), image)
+        if queue is None or queue.topic_id not in image.topics or standby_source_of(self._topic(topic)):
+            return False
+        return not has_settings(self._effective(queue), image)
 
     async def _update(self, queues: Sequence[NamedQueue]) -> None:
         """Change the settings of cloud queues. After an error, a later step checks them again."""
@@ -203,6 +207,7 @@ class QueueTopics:
             for removal in removals
             if (topic := self._topic(removal.topic))
             and is_queue_topic(topic)
+            and not standby_source_of(topic)
             and removal.topic_id in (None, topic.topic_id)
         }
         if topic_ids:

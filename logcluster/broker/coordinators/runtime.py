@@ -212,6 +212,19 @@ class CoordinatorRuntime:
             )
         return shard
 
+    def active_shard(self, index: int) -> Shard:
+        """Return the shard of a partition, if this broker serves it.
+
+        Raises:
+            NotCoordinator, CoordinatorLoadInProgress: it does not.
+        """
+        shard = next((one for one in self._shards.values() if one.index == index), None)
+        if shard is None or shard.state == "standby":
+            raise NotCoordinator(f"this broker does not lead {self._topic_name}-{index}")
+        if shard.state == "loading":
+            raise CoordinatorLoadInProgress("the coordinator is still loading its latest state")
+        return shard
+
     async def submit(
         self,
         key: str,

@@ -7,12 +7,12 @@ of records that are not committed yet. The check and the append then happen in o
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.reads import find_by_timestamp, read_blocking
+from logcluster.broker.replication.reads import find_recent, read_batches
+from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests.batch_keys import keyless_record
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
 from logcluster.core.queues.message_ids import MessageIds, digest_of
@@ -32,7 +32,6 @@ from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.wakeups import Signal, resolve
-from logcluster.storage.log import PartitionLog
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
 
 PARTITION_IDS_MAX: Final = 1_000_000
@@ -40,6 +39,8 @@ BROKER_IDS_MAX: Final = 2_000_000
 READ_SIZE_BYTES: Final = MIB
 SWEEP_INTERVAL_MS: Final = 5_000
 _HEADER_NAME: Final = MESSAGE_ID_HEADER.encode()
+_SeenId = tuple[bytes, int, int]
+"""The digest, offset and timestamp of a record."""
 
 
 class RecentIds:
@@ -71,14 +72,12 @@ class RecentIds:
     async def load(self, disk: DiskExecutor) -> None:
         """Read the IDs of the window from the log. After a failure, it can be repeated."""
         replica, self.ids = self._leadership.replica, MessageIds()
-        log, wall_ms = replica.log, replica.clock.now_ms()
-        end_offset = log.log_end_offset
+        end_offset, wall_ms = replica.log.log_end_offset, replica.clock.now_ms()
         try:
             since_ms = max(0, wall_ms - replica.config.message_deduplication_ms)
-            first = await find_by_timestamp(replica, since_ms, disk, end_offset=end_offset)
-            offset = end_offset if first is None else first[0]
-            while (offset := max(offset, log.log_start_offset)) < end_offset and not self._leadership.is_over:
-                found, offset = await disk.run(partial(_read_ids, log, offset, end_offset))
+            offset = await find_recent(replica, since_ms, disk, end_offset=end_offset)
+            while (offset := max(offset, replica.start_offset)) < end_offset and not self._leadership.is_over:
+                found, offset = await _read_ids(replica, offset, end_offset, disk)
                 for digest, record_offset, timestamp_ms in found:
                     self.ids.add(digest, record_offset, min(timestamp_ms, wall_ms))
             self.is_loaded = True
@@ -114,6 +113,7 @@ class Deduplication:
         Cancellation: the records may have been appended.
         """
         leadership = find_partition(self._partitions, request.partition).require_leader()
+        leadership.replica.check_writable()  # IDs that were loaded now would lack those that the standby copies later
         deadline_ms = leadership.replica.clock.monotonic_ms() + timeout_ms
         records = decode_records(request.batch)
         digests = [_digest(record) for record in records]
@@ -203,19 +203,23 @@ def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, Decode
             ids.add(digest, offset, max(wall_ms, appended.log_append_time_ms))
 
 
-def _read_ids(log: PartitionLog, offset: int, end_offset: int) -> tuple[Sequence[tuple[bytes, int, int]], int]:
-    """Return the digest, offset and timestamp of each de-duplicated record in one read, and the next offset."""
+async def _read_ids(replica: Replica, offset: int, end_offset: int, disk: DiskExecutor) -> tuple[list[_SeenId], int]:
+    """Return the de-duplicated records of one read, and the next offset."""
     try:
-        read, _ = read_blocking(log, offset, size_bytes_max=READ_SIZE_BYTES, end_offset=end_offset)
+        read, _ = await read_batches(replica, offset, disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end_offset)
     except OffsetOutOfRange:
-        if offset < log.log_start_offset:
-            return (), offset  # deleted in the meantime
+        if offset < replica.start_offset:
+            return [], offset  # deleted in the meantime
         raise
+    return await disk.run(partial(_ids_in, read.data)), max(read.next_offset, offset + 1)
+
+
+def _ids_in(data: bytes) -> list[_SeenId]:
     found = []
-    for position, header in iterate_headers(read.data) if _HEADER_NAME in read.data else ():
+    for position, header in iterate_headers(data) if _HEADER_NAME in data else ():
         # Other batches can only have copies of the header, as dead letters do.
         if not header.has_producer and header.codec is Compression.NONE:
-            for record in decode_records(read.data[position : position + header.size_bytes]):
+            for record in decode_records(data[position : position + header.size_bytes]):
                 if (digest := _digest(record)) is not None:
                     found.append((digest, record.offset, max(0, record.timestamp)))
-    return found, max(read.next_offset, offset + 1)
+    return found

@@ -13,7 +13,7 @@ from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.listeners import Listeners
-from logcluster.broker.mqtt.restoring import ShardRestore, is_being_restored
+from logcluster.broker.mqtt.restoring import ShardRestore, accepts_imports
 from logcluster.broker.mqtt.retained import RetainedClient, RetainedShard
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.writer import ShardWriter
@@ -86,6 +86,7 @@ class MqttHost(Listener):
         writer = ShardWriter(shard, runtime.store, environment.clock)
         restore = self._restores[name] = ShardRestore(writer, environment)
         await restore.run(mark, self._changed.notify)
+        self._restored_with.pop(name, None)  # a cluster can be promoted again with the same topic
         scope = TaskScope(f"mqtt/{name}", on_fault=environment.on_fault)
         async with AsyncExitStack() as after_tasks, scope:
             after_tasks.callback(writer.discard)
@@ -174,7 +175,7 @@ class MqttHost(Listener):
         """
 
         def check_topic() -> None:
-            if not is_being_restored(self.access.environment.metadata.image, mark.topic_id):
+            if not accepts_imports(self.access.environment.metadata.image, mark.topic_id):
                 raise InvalidRequest("MQTT state is imported only while topics are restored", topic=name.topic)
 
         def accepting() -> ShardRestore | None:

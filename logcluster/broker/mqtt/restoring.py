@@ -13,6 +13,7 @@ from typing import Final
 from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.standby_topics import is_read_only
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.ids import TopicId
@@ -27,6 +28,11 @@ _END: Final = b"\xff"
 def is_being_restored(image: MetadataImage, topic_id: bytes) -> bool:
     topic = image.topics.get(TopicId(topic_id))
     return topic is not None and bool(topic.config.get("restore.id"))
+
+
+def accepts_imports(image: MetadataImage, topic_id: bytes) -> bool:
+    """Whether the topic is closed by a restore, or belongs to a standby."""
+    return is_being_restored(image, topic_id) or is_read_only(image, TopicId(topic_id))
 
 
 class ShardRestore:
@@ -84,7 +90,7 @@ class ShardRestore:
 
         def has_ended(image: MetadataImage) -> bool:
             if topic_id in image.topics:
-                return not is_being_restored(image, topic_id)
+                return not accepts_imports(image, topic_id)
             return topic_id in image.deleted_topic_ids
 
         while not has_ended(metadata.image):

@@ -226,7 +226,16 @@ class GroupQueues:
         return self.open(leadership, reset_offset=start_offset)
 
     def open(self, leadership: Leadership, *, reset_offset: int | None = None) -> QueuePartitionDriver:
-        """The queue in a partition that is led here; made if nobody has asked for it lately."""
+        """The queue in a partition that is led here; made if nobody has asked for it lately.
+
+        Raises:
+            TopicReadOnly: the topic belongs to a standby, so its queues are paused.
+        """
+        leadership.replica.check_writable()
+        return self.load(leadership, reset_offset=reset_offset)
+
+    def load(self, leadership: Leadership, *, reset_offset: int | None = None) -> QueuePartitionDriver:
+        """As `open`, but also in a read-only topic, where the queue serves no workers and the caller must close it."""
         replica = leadership.replica
         key = replica.topic_id_partition
         queue = self.queues.get(key)
@@ -383,7 +392,7 @@ class GroupQueues:
             _end_wait(poll.future)
 
     def _on_available(self, queue: QueuePartitionDriver) -> None:
-        if not queue.is_over:
+        if not queue.is_over and not queue.leadership.replica.config.standby_source:
             self._ready[queue] = None
             self._wake()
             if queue in self.direct_workers:

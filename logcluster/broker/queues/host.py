@@ -129,6 +129,12 @@ class LocalQueues:
             if names and any(not names.isdisjoint(session.topics) for session in group.sessions.by_id.values()):
                 group.refresh()
 
+    def unload(self, leadership: Leadership) -> None:
+        """Close the queues of a partition that has become read-only. Their stored state stays."""
+        for machine in list(leadership.machines):
+            if isinstance(machine, QueuePartitionDriver):
+                machine.close()
+
     # -- finding -------------------------------------------------------------------------------------------------
 
     def group(self, name: str) -> GroupQueues:
@@ -225,7 +231,7 @@ class LocalQueues:
                     leadership = None
                 if leadership is None or leadership.leader_epoch < registration.leader_epoch:
                     has_more = True
-                elif leadership.replica.config.restore_id:
+                elif leadership.replica.config.restore_id or leadership.replica.config.standby_source:
                     has_more = True  # a queue must not be loaded before its state is completely restored
                 else:
                     led.append(leadership)
@@ -253,11 +259,14 @@ class LocalQueues:
             LogClusterError: nobody can say so now.
         Cancellation: atomic.
         """
-        awake = self._groups.get(group)
-        if awake is not None and leadership.replica.topic_id_partition in awake.queues:
-            return awake.open(leadership)
-        groups = await self.groups_of(leadership, timeout_ms=timeout_ms)
-        return self.group(group).open(leadership) if group in groups and not leadership.is_over else None
+        if not await self._exists(group, leadership, timeout_ms=timeout_ms):
+            return None
+        return self.group(group).open(leadership)
+
+    async def _exists(self, group: str, leadership: Leadership, *, timeout_ms: int) -> bool:
+        if self.loaded(group, leadership) is not None:
+            return True
+        return group in await self.groups_of(leadership, timeout_ms=timeout_ms) and not leadership.is_over
 
     async def reset(self, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int) -> None:
         """Restart a group's queue in a partition at an offset; returns when that is stored.
@@ -412,10 +421,15 @@ class LocalQueues:
         """
         leadership = self._partitions.partition_by_id(name.topic_id, name.partition).require_leader()
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        queue = await self.existing(name.group, leadership, timeout_ms=timeout_ms)
-        if queue is not None:
+        if await self._exists(name.group, leadership, timeout_ms=timeout_ms):
+            # Also in a read-only topic: the coordinator forgets the outcome after this call.
+            queue = self.group(name.group).load(leadership)
             remaining_ms = max(1, deadline_ms - self._clock.monotonic_ms())
-            await self._transactions.end(queue, transaction, outcome, timeout_ms=remaining_ms)
+            try:
+                await self._transactions.end(queue, transaction, outcome, timeout_ms=remaining_ms)
+            finally:
+                if leadership.replica.config.standby_source:
+                    queue.close()
         elif leadership.is_over:
             raise NotLeaderOrFollower(
                 "the leader has changed", topic=leadership.replica.topic, partition=name.partition

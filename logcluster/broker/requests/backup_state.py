@@ -11,12 +11,14 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.backup.attempt import MarkedPartition, Marks, StatePage
+from logcluster.broker.backup.clearing import StateClearing
 from logcluster.broker.backup.cloud_queues import CloudQueueBackups
 from logcluster.broker.backup.cuts import AttemptId, LocalCuts
 from logcluster.broker.backup.imports import ImportResult, Pairs, StateImports
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import UNKNOWN, AuditRecord, audited, log_change
 from logcluster.core.catalog.cloud_entries import CloudEntry
+from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest
@@ -31,7 +33,16 @@ ENTITIES_PER_REQUEST_MAX: Final = 1_000
 class BackupStateRequests:
     """Authorizes and runs the requests. Every method raises what `Access.check` and the method behind it raise."""
 
-    def __init__(self, cuts: LocalCuts, imports: StateImports, cloud: CloudQueueBackups, *, access: Access) -> None:
+    def __init__(
+        self,
+        cuts: LocalCuts,
+        imports: StateImports,
+        clearing: StateClearing,
+        cloud: CloudQueueBackups,
+        *,
+        access: Access,
+    ) -> None:
+        self._clearing = clearing
         self._cuts = cuts
         self._imports = imports
         self._cloud = cloud
@@ -93,7 +104,7 @@ class BackupStateRequests:
         self._authorized(caller).end(attempt, ends_lease=ends_lease)
 
     async def import_state(
-        self, caller: Caller, topic: str, entities: Sequence[Pairs], *, timeout_ms: int
+        self, caller: Caller, topic: str, entities: Sequence[Pairs], *, standby_source: str, timeout_ms: int
     ) -> list[ImportResult]:
         """Store restored state; errors are per entity. Cancellation: it may be stored."""
         self._access.check(caller, Operation.ALTER_CLUSTER)
@@ -101,9 +112,12 @@ class BackupStateRequests:
             raise InvalidRequest(f"the request has {len(entities)} entities; the limit is {ENTITIES_PER_REQUEST_MAX}")
         await self._imports.ensure(topic)
         async with TaskScope("import") as scope:
-            store = partial(self._imports.store, topic, timeout_ms=timeout_ms)
+            store = partial(self._imports.store, topic, standby_source=standby_source, timeout_ms=timeout_ms)
             tasks = [scope.spawn(store(pairs), name="entity") for pairs in entities]
             results: list[ImportResult] = [await task for task in tasks]
+        # A standby mirrors offsets every second. Like offset commits, that is not audited.
+        if standby_source and topic == GROUP_TOPIC:
+            return results
         if stored := [result.entity for result in results if result.error is None]:
             log_change(caller, AuditRecord("import_state", stored, {"topic": topic}))
         if unknown := [result for result in results if result.error is not None and not result.error.definite]:
@@ -111,13 +125,21 @@ class BackupStateRequests:
             log_change(caller, record, UNKNOWN, unknown[0].error)
         return results
 
+    async def clear_state(
+        self, caller: Caller, topic: str, partition: int, *, standby_source: str, timeout_ms: int
+    ) -> None:
+        """Delete a shard's state of a standby's topics. Cancellation: some of it may be deleted."""
+        self._access.check(caller, Operation.ALTER_CLUSTER)
+        with audited(caller, "clear_state", f"{abbreviated(topic)}-{partition}"):
+            await self._clearing.clear(topic, partition, standby_source, timeout_ms=timeout_ms)
+
     async def export_cloud_queues(self, caller: Caller, after_name: str) -> list[CloudEntry]:
         """A page of the cloud queues. Cancellation: atomic."""
         self._access.check(caller, Operation.ALTER_CLUSTER)
         return await self._cloud.page(after_name)
 
-    async def import_cloud_queue(self, caller: Caller, entry: CloudEntry) -> None:
+    async def import_cloud_queue(self, caller: Caller, entry: CloudEntry, *, standby_source: str) -> None:
         """Create a cloud queue on its restored topic. Cancellation: it may be created."""
         self._access.check(caller, Operation.ALTER_CLUSTER)
         with audited(caller, "import_cloud_queue", abbreviated(entry.name)):
-            await self._cloud.restore(entry)
+            await self._cloud.restore(entry, standby_source)

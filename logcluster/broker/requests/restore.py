@@ -1,22 +1,26 @@
 """Appends restored batches at their original offsets, through the leader and ordinary replication.
 
-Invariants: only a topic whose `restore.id` matches the request is written, and nothing else writes to such a topic.
-Whatever its log holds is therefore a prefix of what this restore sends, and a repeated batch can be skipped. The log is
-never truncated or overwritten.
+Invariants: only a topic whose `restore.id` or `standby.source` matches the request is written, and nothing else writes
+to such a topic. Whatever its log holds is therefore a prefix of what the caller sends, and a repeated batch can be
+skipped. The log is never truncated or overwritten.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from logcluster.broker.queues.truncation import note_restored
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, log_change
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_any_partition
+from logcluster.core.metadata.standby_topics import PROMOTED_HINT
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
+    ConcurrentTransactions,
     Disconnected,
     InvalidRequest,
     LogClusterError,
@@ -29,10 +33,19 @@ from logcluster.record.restored import check_restored, with_leader_epoch
 
 
 class RestoredRange(NamedTuple):
-    """The committed offsets of a partition that is being restored."""
+    """The committed offsets of a partition that is being filled, and its own producers' open transactions there."""
 
     log_start_offset: int
     log_end_offset: int
+    open_transaction_count: int
+    last_sequences: list[int]
+
+
+class Claim(NamedTuple):
+    """The topic setting that entitles a request to append. Exactly one of the two is set."""
+
+    restore_id: str
+    standby_source: str
 
 
 class RestoreRequests:
@@ -48,16 +61,18 @@ class RestoreRequests:
         item: NamesPartition,
         data: bytes,
         *,
-        restore_id: str,
+        claim: Claim,
         previous_end_offset: int,
         log_start_offset: int,
+        producer_ids: Sequence[int] = (),
         timeout_ms: int,
     ) -> RestoredRange:
         """Append the batches that the log lacks, wait for the commit, and then advance the log start offset.
 
         Raises:
-            OffsetNotAvailable: the log ends below `previous_end_offset`, or the topic does not have `restore_id`, which
-                this broker may not have learned yet.
+            OffsetNotAvailable: the log ends below `previous_end_offset`, or the topic does not have the setting of
+                `claim`, which this broker may not have learned yet.
+            ConcurrentTransactions: a transaction from before the topic became read-only is still open.
             InvalidRequest: the batches do not fit the end of the log.
             LogClusterError: as `check_restored`, `Leadership.append` and `Leadership.when_committed`.
         Cancellation: the batches may be appended.
@@ -67,14 +82,7 @@ class RestoreRequests:
         leadership = find_any_partition(self._partitions, item).require_leader()
         replica = leadership.replica
         log = replica.log
-        if not restore_id:
-            raise InvalidRequest("restore_id must not be empty")
-        if restore_id != replica.config.restore_id:
-            raise OffsetNotAvailable(
-                f"the restore.id of topic {item.topic!r} is {replica.config.restore_id!r}, not {restore_id!r}",
-                hint="another restore may have taken over the topic, or completed it",
-                restore_id=replica.config.restore_id,
-            )
+        _check_claim(replica, claim)
         if len(data) > BATCH_SIZE_BYTES_MAX:
             raise MessageTooLarge(f"the batches have {len(data)} bytes; the limit is {BATCH_SIZE_BYTES_MAX}")
         if log.log_end_offset < previous_end_offset:
@@ -85,6 +93,12 @@ class RestoreRequests:
             )
         headers = check_restored(data, previous_end_offset=previous_end_offset)
         missing = _missing(headers, log.log_end_offset)
+        open_count = leadership.transactions.own_open_count if claim.standby_source else 0
+        if missing and open_count:
+            raise ConcurrentTransactions(
+                f"{replica.topic_partition} still has open transactions, whose markers need the next offsets",
+                hint="wait for them to end; `logcluster txn ls` lists them",
+            )
         if missing:
             is_first = log.log_end_offset == 0
             rest = memoryview(data)[len(data) - sum(header.size_bytes for header in missing) :]
@@ -92,14 +106,49 @@ class RestoreRequests:
             note_restored(leadership)
             if is_first:
                 target = str(replica.topic_partition)
-                log_change(caller, AuditRecord("restore_records", (target,), {"restore_id": restore_id}))
+                change = {name: value for name, value in claim._asdict().items() if value}
+                log_change(caller, AuditRecord("restore_records", (target,), change))
         end_offset = log.log_end_offset
+        last_sequences = [_last_sequence(replica, producer_id) for producer_id in producer_ids]
         await _committed(leadership, end_offset, replica.clock.monotonic_ms() + timeout_ms)
-        if log_start_offset > log.log_start_offset:
+        if claim.standby_source:
+            # The source may already have deleted records that this log lacks, or whose marker it lacks.
+            log_start_offset = min(log_start_offset, replica.last_stable_offset)
+        if log_start_offset > replica.start_offset:
             if leadership.is_over:
                 raise Disconnected("the leader changed before the log start offset was set")
+            _check_claim(replica, claim)
             leadership.delete_records(log_start_offset)
-        return RestoredRange(log.log_start_offset, end_offset)
+        if log_start_offset:  # also for a repeated request, whose deletion may not be committed yet
+            await leadership.when_start_committed(timeout_ms)
+        return RestoredRange(replica.start_offset, end_offset, open_count, last_sequences)
+
+
+def _last_sequence(replica: Replica, producer_id: int) -> int:
+    entry = replica.producers.get(producer_id)
+    return entry.batches[-1].last_sequence if entry is not None and entry.batches else -1
+
+
+def _check_claim(replica: Replica, claim: Claim) -> None:
+    config = replica.config
+    if bool(claim.restore_id) == bool(claim.standby_source):
+        raise InvalidRequest("exactly one of restore_id and standby_source must be set")
+    if claim.standby_source and claim.standby_source != config.standby_source:
+        raise OffsetNotAvailable(
+            f"the standby.source of topic {replica.topic!r} is {config.standby_source!r}, not {claim.standby_source!r}",
+            hint=PROMOTED_HINT,
+            standby_source=config.standby_source,
+        )
+    if claim.standby_source:
+        replica.check_not_restoring()
+    elif claim.restore_id != config.restore_id:
+        raise OffsetNotAvailable(
+            f"the restore.id of topic {replica.topic!r} is {config.restore_id!r}, not {claim.restore_id!r}",
+            hint="another restore may have taken over the topic, or completed it",
+            restore_id=config.restore_id,
+        )
+    else:
+        replica.check_writable()
 
 
 def _missing(headers: list[BatchHeader], log_end_offset: int) -> list[BatchHeader]:

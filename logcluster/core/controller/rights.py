@@ -48,9 +48,11 @@ from logcluster.core.metadata.records import (
     UserRecord,
 )
 from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.core.metadata.standby_topics import require_following
 from logcluster.core.rights import scram
 from logcluster.core.rights.quotas import quota_key
 from logcluster.model.errors import (
+    ClusterAuthorizationFailed,
     InvalidConfig,
     InvalidRequest,
     LogClusterError,
@@ -386,9 +388,14 @@ class Rights:
 
     def _import(self, request: ImportRights, *, now_ms: int, index: int) -> Result:
         rights = self._rights
-        count = len(request.users) + len(request.acls) + len(request.quotas) + len(request.certificates)
+        removals = (request.deleted_users, request.deleted_acls, request.unblocked_fingerprints)
+        count = sum(map(len, (request.users, request.acls, request.quotas, request.certificates, *removals)))
         _check_count(count, METADATA_BATCH_RECORDS_MAX, "users, ACLs, quotas and certificates")
-        users, kept = self._imported_users(request.users, index)
+        is_mirror = bool(request.standby_source)
+        if any(removals) and not is_mirror:
+            raise InvalidRequest("only a standby's import can remove users, ACLs or certificates")
+        operator = self._standby_operator(request) if is_mirror else None
+        users, kept = self._imported_users(request.users, index, operator)
         if users and rights.is_open:
             if not any(user.is_super for user in users):
                 raise InvalidRequest("the cluster has no users, so one of the imported users must be a super user")
@@ -400,13 +407,19 @@ class Rights:
         for fingerprint in request.certificates:
             check_fingerprint(fingerprint)
         acls = [acl for acl in dict.fromkeys(request.acls) if acl not in rights.acls]
-        quotas = [change for change in request.quotas if rights.quotas.get(change.key, {}).get(change.name) is None]
+        new_quotas = [
+            one for one in request.quotas if one.value is not None and one.name not in rights.quotas.get(one.key, {})
+        ]
+        quotas = new_quotas
+        if is_mirror:
+            quotas = [one for one in request.quotas if rights.quotas.get(one.key, {}).get(one.name) != one.value]
         blocked = {key: ms for key, ms in request.certificates.items() if key not in rights.blocked_certificates}
-        _check_total(len(rights.users) + len(users), USERS_MAX, "users")
+        _check_total(len(rights.users) + sum(user.name not in rights.users for user in users), USERS_MAX, "users")
         _check_total(len(rights.acls) + len(acls), ACLS_MAX, "ACLs")
-        _check_total(sum(map(len, rights.quotas.values())) + len(quotas), QUOTAS_MAX, "quotas")
+        _check_total(sum(map(len, rights.quotas.values())) + len(new_quotas), QUOTAS_MAX, "quotas")
         _check_total(len(rights.blocked_certificates) + len(blocked), BLOCKED_CERTIFICATES_MAX, "blocked certificates")
         records: tuple[RightsRecord, ...] = (
+            *self._removals(request, operator),
             *(UserRecord(user=user) for user in users),
             *(AclRecord(acl=acl) for acl in acls),
             *(QuotaRecord(key=key, name=name, value=value) for key, name, value in quotas),
@@ -415,8 +428,42 @@ class Rights:
         response = ImportRightsResult(kept_users=tuple(kept), was_open=rights.is_open)
         return Result(records=() if request.validate_only else records, response=response)
 
-    def _imported_users(self, requests: Iterable[CreateUser], index: int) -> tuple[list[User], list[str]]:
-        """The users to create, and the names of those that exist and differ."""
+    def _standby_operator(self, request: ImportRights) -> User | None:
+        """Return the user of a standby's follower; None in a cluster without users.
+
+        It is a super user and is never changed, so no mirrored user or ACL can lock it out.
+        """
+        require_following(self._state.image, request.standby_source)
+        operator = self._users.find(self._rights.users, request.principal)
+        if self._rights.is_open and request.users:
+            raise InvalidRequest(
+                "the standby has no users, so copying the source's users would lock its follower out",
+                hint="create a user on the standby with `logcluster user create NAME`, and follow as that user",
+            )
+        if not self._rights.is_open and (operator is None or not operator.is_super):
+            raise ClusterAuthorizationFailed(
+                "only a super user can copy users and ACLs to a standby, because they could lock any other user out",
+                hint="follow as a super user of the standby",
+                principal=request.principal,
+            )
+        return operator
+
+    def _removals(self, request: ImportRights, operator: User | None) -> Iterator[RightsRecord]:
+        rights = self._rights
+        for name in dict.fromkeys(request.deleted_users):
+            if rights.users.get(name, operator) is not operator:
+                yield RemoveUserRecord(name=name)
+        for acl in dict.fromkeys(request.deleted_acls):
+            if acl in rights.acls and acl not in request.acls:
+                yield AclRecord(acl=acl, is_removed=True)
+        for fingerprint in dict.fromkeys(request.unblocked_fingerprints):
+            if fingerprint in rights.blocked_certificates:
+                yield _unblocking(fingerprint)
+
+    def _imported_users(
+        self, requests: Iterable[CreateUser], index: int, operator: User | None
+    ) -> tuple[list[User], list[str]]:
+        """The users to store, and the names of those that differ but stay. A standby keeps only its `operator`."""
         users: dict[str, User] = {}
         kept: list[str] = []
         for request in requests:
@@ -434,6 +481,11 @@ class Rights:
             known = self._users.find(self._rights.users, request.name)
             if known is None:
                 users[user.name] = user
+            elif operator is not None and known is not operator:
+                # A new epoch would end the user's connections.
+                epoch = known.credentials_epoch if known.verifiers == user.verifiers else index
+                if (changed := replace(user, name=known.name, credentials_epoch=epoch)) != known:
+                    users[known.name] = changed
             elif replace(known, credentials_epoch=index, access_keys=user.access_keys) != user:
                 kept.append(known.name)
         if any(user.access_keys for user in users.values()):

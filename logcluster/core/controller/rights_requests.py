@@ -119,10 +119,18 @@ class BlockCertificates:
 class ImportRights:
     """Add the rights of a backup atomically. Users that exist are left unchanged, and nothing is removed.
 
+    With `standby_source`, it mirrors the changes of a standby's source instead: it also replaces and removes.
+
     Args:
         voters: as in `CreateUser`.
+        principal: the caller, whose own user a standby never changes. Set by the broker.
     """
 
+    standby_source: str = ""
+    principal: str = ""
+    deleted_users: tuple[str, ...] = ()
+    deleted_acls: tuple[Acl, ...] = ()
+    unblocked_fingerprints: tuple[str, ...] = ()
     users: tuple[CreateUser, ...] = ()
     acls: tuple[Acl, ...] = ()
     quotas: tuple[QuotaChange, ...] = ()

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from logcluster.core.coordinators.groups.group import Group
 from logcluster.core.coordinators.groups.records import GroupRecord, GroupStateRecord, GroupValue, OffsetRecord
@@ -20,11 +21,14 @@ from logcluster.model.queues import QueueProgress
 
 
 def restore_offsets(group: Group, offsets: Sequence[OffsetRecord], wall_ms: int) -> Result[GroupStateRecord, None]:
-    """Store offsets without disturbing the group's members. A new group is empty, and its retention starts now."""
-    if group.value is not None:
+    """Store or delete offsets without disturbing the group's members. The retention of an empty group starts now."""
+    value = group.value
+    if value is None and all(offset.value is None for offset in offsets):
+        return Result(response=None)
+    if value is not None and value.empty_since_ms is None:
         return Result(records=tuple(offsets), response=None)
-    created = GroupRecord(group=group.name, value=GroupValue(empty_since_ms=wall_ms))
-    return Result(records=(created, *offsets), response=None)
+    renewed = GroupRecord(group=group.name, value=replace(value or GroupValue(), empty_since_ms=wall_ms))
+    return Result(records=(renewed, *offsets), response=None)
 
 
 def restore_queue(
@@ -47,3 +51,11 @@ def restore_prepared(
     if value.outcome is not None:
         return Result(records=(prepared,), response=None)
     return Result(records=(prepared, ContentRecord(entity.name, content)), response=None)
+
+
+def discard_prepared(entity: TransactionalId, is_selected: Callable[[str], bool]) -> Result[TransactionRecord, None]:
+    """Delete an undecided prepared transaction that has records for a selected topic."""
+    prepared = entity.prepared
+    if prepared is None or not entity.is_undecided or not any(is_selected(name) for name, _ in prepared.topic_sizes):
+        return Result(response=None)
+    return Result(records=(PreparedRecord(entity.name, None), ContentRecord(entity.name, None)), response=None)

@@ -8,6 +8,7 @@ from typing import Final
 
 from logcluster.core.metadata.group_config import queue_policy
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.standby_topics import standby_source_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import FIFO_SUFFIX, PRIORITY_DEFAULT, TOPIC_PREFIX, mirrored
 from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, LogClusterError
@@ -43,7 +44,9 @@ def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:
 
 
 def refuse_named_queue(image: MetadataImage, name: str, action: str, error: type[LogClusterError]) -> None:
-    """Raise `error` if the topic or group belongs to a named queue."""
+    """Raise `error` if the topic or group belongs to a named queue. A standby's follower may change both."""
+    if standby_source_of(image.topic_by_name(name)):
+        return
     if is_cloud_queue(image, name):
         raise error(
             f"cannot {action}: {name} belongs to an SQS or MNS queue",

@@ -16,6 +16,7 @@ from logcluster.model.errors import (
     ShuttingDown,
     StorageQuotaExceeded,
     TopicAuthorizationFailed,
+    TopicReadOnly,
 )
 
 
@@ -71,6 +72,7 @@ _REASONS: tuple[tuple[type[LogClusterError], Reason], ...] = (
     (Overloaded, Reason.QUOTA_EXCEEDED),
     (MessageTooLarge, Reason.QUOTA_EXCEEDED),
     (InvalidRecord, Reason.IMPLEMENTATION_SPECIFIC_ERROR),
+    (TopicReadOnly, Reason.IMPLEMENTATION_SPECIFIC_ERROR),
     (ShuttingDown, Reason.SERVER_SHUTTING_DOWN),
 )
 

@@ -159,7 +159,7 @@ def test_mqtt_shards_in_use_are_protected_from_a_restore(backup):
 
         await client.admin.create_topic("closed", partitions=1, config={"restore.id": "x"})
         for topic, count, pairs, problem in (
-            ("mqtt", 2, [], "only while topics are restored"),
+            ("mqtt", 2, [], "it is not being restored"),
             ("closed", 3, [], "has 2 partitions"),
             ("closed", 0, [], "cannot have partition"),
             ("closed", 2, [(records.line_key("mqtt", 0), encode_record(records.LineRecord("mqtt", 0)))], "kind of"),

@@ -35,8 +35,9 @@ from logcluster.core.coordinators.schedules.records import (
 )
 from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.image import MetadataImage, TopicImage
+from logcluster.core.metadata.standby_topics import is_read_only
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.model.errors import InvalidRecord, LogClusterError, UnknownTopicId
+from logcluster.model.errors import InvalidRecord, LogClusterError, NotReady, UnknownTopicId
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.probes import probe
@@ -165,6 +166,9 @@ class ScheduleDispatcher(Listener):
         pending_count = late_count = late_ms = recurring_count = 0
         for _, _, timeline in self._served():
             pending_count += timeline.counts.pending
+            recurring_count += timeline.definition is not None
+            if self._is_paused(timeline):
+                continue
             late_count += timeline.due_count(wall_ms - LATE_MS)
             flight = timeline.flight
             if flight is not None:
@@ -173,7 +177,6 @@ class ScheduleDispatcher(Listener):
             if first is not None:
                 late_ms = max(late_ms, wall_ms - time_of(first))
             if timeline.definition is not None:
-                recurring_count += 1
                 due_ms = next(iter(timeline.progress.owed), timeline.progress.next_ms)
                 if flight is None and due_ms is not None:
                     late_count += due_ms <= wall_ms - LATE_MS
@@ -229,6 +232,9 @@ class ScheduleDispatcher(Listener):
             return LOOK_INTERVAL_MS
         timeline.recent.on_stored(shard.standby.position.next_offset, last_offset=held.last_offset)
         timeline.trim(self._timeline_size_bytes_max)
+        if self._is_paused(timeline):
+            self._clear_failures(name)
+            return LOOK_INTERVAL_MS
         if name in self._busy or self._clock.monotonic_ms() < self._not_before_ms.get(name, 0):
             return TICK_MS
         if self._has_work(name, timeline):
@@ -259,7 +265,13 @@ class ScheduleDispatcher(Listener):
     def _is_deleted(self, name: str) -> bool:
         return partition_of_timeline(name).topic_id in self._image().deleted_topic_ids
 
+    def _is_paused(self, timeline: Timeline) -> bool:
+        topic_id = _topic_id_of(timeline)
+        return topic_id is not None and is_read_only(self._image(), topic_id)
+
     def _has_work(self, name: str, timeline: Timeline) -> bool:
+        if self._is_paused(timeline):
+            return False
         wall_ms = self._wall.now_ms()
         if is_recurring(name):
             work_ms = self.firing.next_work_ms(timeline)
@@ -380,8 +392,30 @@ class ScheduleDispatcher(Listener):
 
     # -- what is over ------------------------------------------------------------------------------------------------
 
+    async def clear(self, shard: Shard, is_selected: Callable[[TopicId], bool]) -> None:
+        """Remove a shard's scheduled records and recurring schedules of some read-only topics.
+
+        Raises:
+            NotReady: something is left; call again.
+            LogClusterError: as `CoordinatorRuntime.submit`.
+        Cancellation: some may be removed.
+        """
+        for name, held in list(shard.held.items()):
+            timeline: Timeline = held.entity
+            topic_id = _topic_id_of(timeline)
+            if topic_id is None or not is_selected(topic_id):
+                continue
+            timeline.producer = None  # an abandoned flight leaves a gap in its sequence numbers
+            if is_recurring(name):
+                await self.firing.purge(timeline, topic_id, self._wall.now_ms())
+            else:
+                await self._purge(_Served(shard, name, timeline))
+            # An import skips a record whose delivery is still remembered, and the store may lag behind the log.
+            if timeline.counts != Counts():
+                raise NotReady("the scheduled records of a topic are still being removed")
+
     async def _purge(self, item: _Served) -> None:
-        """Remove all that was scheduled for a topic that was deleted."""
+        """Remove all that was scheduled for a partition."""
         shard, name, timeline = item
         after = FIRST_KEY
         while after != LAST_KEY and self._is_served(item):
@@ -431,3 +465,10 @@ class ScheduleDispatcher(Listener):
                 return
             if await self._remove(name, self._coordinator.forget, Look(token, ended)):
                 after = max(ended)
+
+
+def _topic_id_of(timeline: Timeline) -> TopicId | None:
+    """None for a recurring schedule that was deleted."""
+    if is_recurring(timeline.name):
+        return None if timeline.definition is None else timeline.definition.topic_id
+    return partition_of_timeline(timeline.name).topic_id

@@ -69,7 +69,7 @@ class Firing:
             LogClusterError: it must be tried again.
         """
         if (topic_id := self._deleted_topic(timeline)) is not None:
-            if await self._submit(timeline, lambda entity: recurring.purge(entity, topic_id, wall_ms)):
+            if await self.purge(timeline, topic_id, wall_ms):
                 log.info("schedule_deleted_with_topic", schedule=schedule_name(timeline.name))
         elif (flight := timeline.flight) is not None:
             # After a timeout, the flight in memory may not be committed. This response waits until it is.
@@ -78,6 +78,10 @@ class Firing:
                 await self._deliver(timeline, flight)
         elif timeline.definition is not None:
             await self._fire(timeline, timeline.definition, wall_ms)
+
+    async def purge(self, timeline: Timeline, topic_id: TopicId, wall_ms: int) -> bool:
+        """See `recurring.purge`."""
+        return await self._submit(timeline, lambda entity: recurring.purge(entity, topic_id, wall_ms))
 
     def sweep(self, timelines: Iterable[Timeline], wall_ms: int) -> None:
         """Forget old deletions. It takes two sweeps in a row, so that a brief jump of the clock does not suffice."""

@@ -15,6 +15,7 @@ from logcluster.core.coordinators.schedules.records import LAST_KEY, Counts, Tim
 from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.feature_levels import SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
+from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import (
     InvalidRequest,
@@ -109,6 +110,7 @@ class LocalScheduleHost:
             InvalidRequest: one is to come in more than a year.
             MessageTooLarge, InvalidRecord, InvalidTimestamp: as `encode_content`; or they are too many.
             UnknownTopicOrPartition, UnknownTopicId: there is no such partition.
+            TopicReadOnly: the topic belongs to a standby.
             LogClusterError: as `CoordinatorRuntime.submit`.
         Cancellation: they may be kept.
         """
@@ -129,7 +131,21 @@ class LocalScheduleHost:
                 f"{SCHEDULED_SIZE_BYTES_MAX} bytes",
                 size_bytes=size_bytes,
             )
-        await self.restore(partition, records, timeout_ms=timeout_ms)
+        decide = self._coordinator.schedule
+        await self._ask(
+            timeline_name(partition),
+            [key for key, _ in records],
+            lambda timeline, look, *now: self._if_writable(partition, decide(timeline, records, look, *now)),
+            timeout_ms=timeout_ms,
+        )
+
+    def _if_writable(
+        self, partition: TopicIdPartition, result: Result[TimelineRecord, Response]
+    ) -> Result[TimelineRecord, Response]:
+        """Check when the change is decided, because a cut may have deferred it. A repeated request changes nothing."""
+        if result.records:
+            check_writable(self._image().topics.get(partition.topic_id))
+        return result
 
     async def restore(
         self, partition: TopicIdPartition, records: Sequence[tuple[bytes, bytes]], *, timeout_ms: int
@@ -150,6 +166,7 @@ class LocalScheduleHost:
 
         Raises:
             UnknownTopicOrPartition, UnknownTopicId: there is no such partition.
+            TopicReadOnly: the topic belongs to a standby.
             LogClusterError: as `CoordinatorRuntime.submit`.
         Cancellation: they may be cancelled.
         """
@@ -158,7 +175,7 @@ class LocalScheduleHost:
         answers = await self._ask(
             timeline_name(partition),
             keys,
-            lambda timeline, look, *now: decide(timeline, keys, look, *now),
+            lambda timeline, look, *now: self._if_writable(partition, decide(timeline, keys, look, *now)),
             timeout_ms=timeout_ms,
         )
         return [None if is_cancelled else ScheduleNotFound() for is_cancelled in answers]

@@ -29,6 +29,7 @@ from logcluster.core.coordinators.schedules.recurring_counts import RecurringCou
 from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.feature_levels import RECURRING_SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import (
     InvalidRequest,
@@ -150,6 +151,8 @@ class RecurringHost(Listener):
             if not records:
                 return Result(response=(self._read(timeline, wall_ms), False))
             admit(None if old is None else old.topic)
+            for definition in filter(None, (creation.definition, timeline.definition)):
+                check_writable(self._image().topics.get(definition.topic_id))
             changed = Timeline(name)
             for record in records:
                 changed.replay(record)
@@ -214,6 +217,7 @@ class RecurringHost(Listener):
             if state is None:
                 return Result(response=False)
             admit(state.topic)
+            check_writable(self._image().topics.get(state.definition.topic_id))
             return recurring.delete(timeline, created_version, wall_ms)
 
         return await self._runtime.submit(_timeline_name(name), decide, timeout_ms=timeout_ms, is_linearizable=True)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Sequence
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.transactions.check_back import CheckBacks
+from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.core.coordinators.transactions.prepared import (
     PreparedContent,
@@ -14,8 +14,10 @@ from logcluster.core.coordinators.transactions.prepared import (
     check_token,
     next_question_ms,
 )
-from logcluster.core.coordinators.transactions.records import PreparedValue
-from logcluster.core.coordinators.transactions.transactional_id import check_transactional_id
+from logcluster.core.coordinators.transactions.records import PreparedValue, TransactionRecord
+from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.model.transactions import Outcome
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
@@ -35,9 +37,11 @@ class LocalPreparedHost:
         runtime: CoordinatorRuntime,
         *,
         codec: TransactionRecordCodec,
+        image: Callable[[], MetadataImage],
         clock: Clock,
         scope: TaskScope,
     ) -> None:
+        self._image = image
         self._prepared = PreparedTransactions(coordinator)
         self._runtime = runtime
         self.check_backs = CheckBacks(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
@@ -56,10 +60,14 @@ class LocalPreparedHost:
         Cancellation: it may be done.
         """
         check_token(token)
-        decide = partial(self._prepared.prepare, topic_sizes=topic_sizes)
-        await self._runtime.submit(
-            token, lambda entity, *now: decide(entity, content, record_count, *now), timeout_ms=timeout_ms
-        )
+
+        def decide(entity: TransactionalId, now_ms: int, wall_ms: int) -> Result[TransactionRecord, None]:
+            if entity.prepared is None:
+                for topic, _ in topic_sizes:
+                    check_writable(self._image().topic_by_name(topic))
+            return self._prepared.prepare(entity, content, record_count, now_ms, wall_ms, topic_sizes=topic_sizes)
+
+        await self._runtime.submit(token, decide, timeout_ms=timeout_ms)
 
     async def describe(self, token: str, *, timeout_ms: int) -> PreparedContent:
         """Show one; no answer, and no refusal, comes from a leader that was deposed unawares.

@@ -47,12 +47,14 @@ class Supervisors:
     def on_leadership(self, leadership: Leadership) -> None:
         """This broker has begun to lead a partition, or the settings of a led partition have changed."""
         supervisor, config = self._supervisors.get(leadership), leadership.replica.config
+        if config.standby_source:
+            self.queues.unload(leadership)
         if supervisor is not None:
             if _rules(supervisor.config) == _rules(config):
                 return
             supervisor.end()
         # A queue must not be loaded before its state is completely restored.
-        if config.queue_group and not config.restore_id and not self.queues.is_ending:
+        if config.queue_group and not (config.restore_id or config.standby_source) and not self.queues.is_ending:
             self._supervisors[leadership] = Supervisor(leadership, self)
 
     def _on_open(self, queue: QueuePartitionDriver) -> None:
@@ -116,4 +118,5 @@ def _rules(config: TopicConfig) -> tuple[object, ...]:
         config.queue_overflow,
         config.queue_message_ttl_ms,
         config.restore_id,
+        bool(config.standby_source),
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from copy import copy
+from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
@@ -28,6 +29,7 @@ from logcluster.broker.requests.admin.retries import Evidence, change_with_retri
 from logcluster.broker.requests.audit import DONE, REFUSED, audited, log_change, log_failed_change
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.core.controller.rights_requests import ImportRights
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import keys_of
 from logcluster.core.metadata.image import MetadataImage
@@ -132,6 +134,8 @@ class AdminRequests:
                 and (count := operation.partition_mutations(request, self._loader.image))
             ):
                 self._quotas.changing(caller, count)
+        if isinstance(request, ImportRights):
+            request = replace(request, principal=(origin or caller).principal)
         attempt = partial(self._at_controller, origin or caller, is_forwarded=is_forwarded)
         result: AdminResult
         if self._repeats:

@@ -377,6 +377,10 @@ def _read_import(message: pb.ImportRightsRequest) -> ImportRights:
         quotas=tuple(QuotaChange(*quota_from_pb(change)) for change in message.quotas),
         certificates={certificate.fingerprint: certificate.expires_ms for certificate in message.certificates},
         validate_only=message.validate_only,
+        standby_source=message.standby_source,
+        deleted_users=tuple(message.deleted_users),
+        deleted_acls=tuple(map(acl_from_pb, message.deleted_acls)),
+        unblocked_fingerprints=tuple(message.unblocked_fingerprints),
     )
 
 
@@ -387,6 +391,10 @@ def _write_import(request: ImportRights) -> pb.ImportRightsRequest:
         quotas=[quota_to_pb(*change) for change in request.quotas],
         certificates=_write_block(BlockCertificates(certificates=request.certificates)).certificates,
         validate_only=request.validate_only,
+        standby_source=request.standby_source,
+        deleted_users=request.deleted_users,
+        deleted_acls=map(acl_to_pb, request.deleted_acls),
+        unblocked_fingerprints=request.unblocked_fingerprints,
     )
 
 
@@ -397,6 +405,10 @@ def _import_record(request: ImportRights) -> AuditRecord:
         "quotas": list(map(_quota_text, request.quotas)),
         "certificates": list(request.certificates),
     }
+    if request.standby_source:
+        change["deleted_users"] = list(request.deleted_users)
+        change["deleted_acls"] = list(map(_acl_text, request.deleted_acls))
+        change["unblocked_certificates"] = list(request.unblocked_fingerprints)
     return AuditRecord("import_rights", [user.name for user in request.users], change)
 
 
@@ -414,6 +426,7 @@ def _import_is_visible(request: ImportRights, result: ImportRightsResult, image:
     return (
         (bool(result.kept_users) or all(user.name in rights.users for user in request.users))
         and all(acl in rights.acls for acl in request.acls)
+        and all(acl not in rights.acls or acl in request.acls for acl in request.deleted_acls)
         and all(value is None or name in rights.quotas.get(key, {}) for key, name, value in request.quotas)
         and all(fingerprint in rights.blocked_certificates for fingerprint in request.certificates)
     )

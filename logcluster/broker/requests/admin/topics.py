@@ -211,9 +211,13 @@ DELETE_TOPICS: Final = AdminOperation[DeleteTopics, TopicResults](
             names=tuple(message.names),
             validate_only=message.validate_only,
             topic_ids={name: TopicId(topic_id) for name, topic_id in message.topic_ids.items()},
+            if_standby_source=message.if_standby_source if message.HasField("if_standby_source") else None,
         ),
         write_request=lambda request: pb.DeleteTopicsRequest(
-            names=request.names, validate_only=request.validate_only, topic_ids=request.topic_ids
+            names=request.names,
+            validate_only=request.validate_only,
+            topic_ids=request.topic_ids,
+            if_standby_source=request.if_standby_source,
         ),
         read_result=lambda message: tuple(map(_read_topic, message.topics)),
         write_result=lambda results: pb.DeleteTopicsResponse(topics=map(_write_topic, results)),
@@ -334,8 +338,10 @@ ALTER_TOPIC_CONFIG: Final = AdminOperation[AlterTopicConfig, None](
             unset_keys=tuple(message.unset),
             validate_only=message.validate_only,
             catalog_epoch=message.catalog_epoch if message.HasField("catalog_epoch") else None,
+            if_standby_source=message.if_standby_source if message.HasField("if_standby_source") else None,
         ),
         write_request=lambda request: pb.AlterTopicConfigRequest(
+            if_standby_source=request.if_standby_source,
             topic=request.topic,
             set=request.set_values,
             unset=request.unset_keys,

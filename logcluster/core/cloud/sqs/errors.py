@@ -134,6 +134,6 @@ def _name_of(error: LogClusterError) -> str:
         return "RequestThrottled"
     if error.retriable:
         return "ServiceUnavailable"
-    if isinstance(error, errors.UnsupportedVersion):
+    if isinstance(error, errors.UnsupportedVersion | errors.TopicReadOnly):
         return "UnsupportedOperation"
     return "InvalidParameterValue" if isinstance(error, errors.RequestError) else "InternalFailure"

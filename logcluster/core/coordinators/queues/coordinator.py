@@ -131,7 +131,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
                 "the queue has active workers",
                 hint="stop the workers first; if they have stopped, wait until their sessions expire",
             )
-        return _forget(state)
+        return forget_queue(state)
 
     def forget_unused(
         self, state: QueueState, is_deleted: bool, _now_ms: int, wall_ms: int
@@ -144,7 +144,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
             is_deleted: its topic was.
         """
         if is_deleted or self.is_stale(state.value, wall_ms):
-            return _forget(state)
+            return forget_queue(state)
         return Result(response=False)
 
     def is_stale(self, value: StateValue | None, wall_ms: int) -> bool:
@@ -185,8 +185,8 @@ def _removals(state: QueueState) -> tuple[QueueRecord, ...]:
     return tuple(HistoryRecord(state.name, offset, None) for offset in islice(state.records, removals_per_part()))
 
 
-def _forget(state: QueueState) -> Result[QueueRecord, bool]:
-    """First of all the progress goes: without it, histories mean nothing."""
+def forget_queue(state: QueueState) -> Result[QueueRecord, bool]:
+    """Delete a queue, starting with its progress. The response says whether histories are left: then ask again."""
     value = state.value
     if value is None:
         return Result(response=False)

@@ -276,7 +276,10 @@ class DeleteTopicsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     TOPIC_IDS_FIELD_NUMBER: _builtins.int
+    IF_STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     validate_only: _builtins.bool
+    if_standby_source: _builtins.str
+    """If set, a topic with another `standby.source` is not deleted, and gets PreconditionFailed."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -289,12 +292,15 @@ class DeleteTopicsRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         validate_only: _builtins.bool = ...,
         topic_ids: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
+        if_standby_source: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source", "if_standby_source", b"if_standby_source"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "topic_ids", b"topic_ids", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source", "if_standby_source", b"if_standby_source", "names", b"names", "topic_ids", b"topic_ids", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__if_standby_source: _TypeAlias = _typing.Literal["if_standby_source"]  # noqa: Y015
+    _WhichOneofArgType__if_standby_source: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__if_standby_source) -> _WhichOneofReturnType__if_standby_source | None: ...
 
 Global___DeleteTopicsRequest: _TypeAlias = DeleteTopicsRequest  # noqa: Y015
 
@@ -397,11 +403,16 @@ class AlterTopicConfigRequest(_message.Message):
     UNSET_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     CATALOG_EPOCH_FIELD_NUMBER: _builtins.int
+    IF_STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     validate_only: _builtins.bool
     catalog_epoch: _builtins.int
     """Only for nodes. The catalog's coordinator gives its leader epoch to change the settings that a
     cloud queue's attributes determine.
+    """
+    if_standby_source: _builtins.str
+    """If set, the call fails with PreconditionFailed unless the topic has this `standby.source`, or
+    already has the requested settings. Empty stands for a normal topic.
     """
     @_builtins.property
     def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
@@ -417,14 +428,20 @@ class AlterTopicConfigRequest(_message.Message):
         unset: _abc.Iterable[_builtins.str] | None = ...,
         validate_only: _builtins.bool = ...,
         catalog_epoch: _builtins.int | None = ...,
+        if_standby_source: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_catalog_epoch", b"_catalog_epoch", "catalog_epoch", b"catalog_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_catalog_epoch", b"_catalog_epoch", "_if_standby_source", b"_if_standby_source", "catalog_epoch", b"catalog_epoch", "if_standby_source", b"if_standby_source"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_catalog_epoch", b"_catalog_epoch", "catalog_epoch", b"catalog_epoch", "set", b"set", "topic", b"topic", "unset", b"unset", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_catalog_epoch", b"_catalog_epoch", "_if_standby_source", b"_if_standby_source", "catalog_epoch", b"catalog_epoch", "if_standby_source", b"if_standby_source", "set", b"set", "topic", b"topic", "unset", b"unset", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__catalog_epoch: _TypeAlias = _typing.Literal["catalog_epoch"]  # noqa: Y015
     _WhichOneofArgType__catalog_epoch: _TypeAlias = _typing.Literal["_catalog_epoch", b"_catalog_epoch"]  # noqa: Y015
+    _WhichOneofReturnType__if_standby_source: _TypeAlias = _typing.Literal["if_standby_source"]  # noqa: Y015
+    _WhichOneofArgType__if_standby_source: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__catalog_epoch) -> _WhichOneofReturnType__catalog_epoch | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__if_standby_source) -> _WhichOneofReturnType__if_standby_source | None: ...
 
 Global___AlterTopicConfigRequest: _TypeAlias = AlterTopicConfigRequest  # noqa: Y015
 
@@ -1490,6 +1507,7 @@ class ReplicaStatus(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     FOLLOWERS_FIELD_NUMBER: _builtins.int
     PRODUCER_COUNT_FIELD_NUMBER: _builtins.int
+    REMOTE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     topic_id: _builtins.bytes
@@ -1505,6 +1523,10 @@ class ReplicaStatus(_message.Message):
     producer_count: _builtins.int
     @_builtins.property
     def followers(self) -> _containers.RepeatedCompositeFieldContainer[Global___FollowerStatus]: ...
+    @_builtins.property
+    def remote(self) -> Global___RemoteLogStatus:
+        """Set if the topic is tiered, or the object store still holds records of the partition."""
+
     def __init__(
         self,
         *,
@@ -1521,14 +1543,55 @@ class ReplicaStatus(_message.Message):
         state: _builtins.str = ...,
         followers: _abc.Iterable[Global___FollowerStatus] | None = ...,
         producer_count: _builtins.int = ...,
+        remote: Global___RemoteLogStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["remote", b"remote"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["flushed_offset", b"flushed_offset", "followers", b"followers", "high_watermark", b"high_watermark", "is_leader", b"is_leader", "leader_epoch", b"leader_epoch", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "producer_count", b"producer_count", "size_bytes", b"size_bytes", "state", b"state", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["flushed_offset", b"flushed_offset", "followers", b"followers", "high_watermark", b"high_watermark", "is_leader", b"is_leader", "leader_epoch", b"leader_epoch", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "producer_count", b"producer_count", "remote", b"remote", "size_bytes", b"size_bytes", "state", b"state", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaStatus: _TypeAlias = ReplicaStatus  # noqa: Y015
+
+@_typing.final
+class RemoteLogStatus(_message.Message):
+    """The part of a partition that is in the object store. It starts at the replica's log_start_offset."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOCAL_START_OFFSET_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    SEGMENT_COUNT_FIELD_NUMBER: _builtins.int
+    TOTAL_SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    MANIFEST_FIELD_NUMBER: _builtins.int
+    local_start_offset: _builtins.int
+    """The first offset on the replica's disk."""
+    end_offset: _builtins.int
+    """The offset after the last record in the store. Equal to log_start_offset if there is none."""
+    size_bytes: _builtins.int
+    segment_count: _builtins.int
+    total_size_bytes: _builtins.int
+    """The size of the partition in the store and on the replica's disk, counting each record once."""
+    manifest: _builtins.str
+    """The object that lists the segments, within the partition's folder. Every upload replaces it."""
+    def __init__(
+        self,
+        *,
+        local_start_offset: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        segment_count: _builtins.int = ...,
+        total_size_bytes: _builtins.int = ...,
+        manifest: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "local_start_offset", b"local_start_offset", "manifest", b"manifest", "segment_count", b"segment_count", "size_bytes", b"size_bytes", "total_size_bytes", b"total_size_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RemoteLogStatus: _TypeAlias = RemoteLogStatus  # noqa: Y015
 
 @_typing.final
 class FollowerStatus(_message.Message):

@@ -465,9 +465,7 @@ class ImportStateRequest(_message.Message):
     topic: _builtins.str
     """The internal topic. It is created if it does not exist."""
     standby_source: _builtins.str
-    """Set by a standby. An offset record with an empty value then deletes the offset, and a prepared
-    transaction replaces an undecided one with the same token.
-    """
+    """Set by a standby. An offset record with an empty value then deletes the offset."""
     @_builtins.property
     def entities(self) -> _containers.RepeatedCompositeFieldContainer[Global___StateEntity]:
         """At most 1,000."""
@@ -496,12 +494,12 @@ class ClearStateRequest(_message.Message):
     STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The internal topic of queues, schedules or transactions. Of the last, the undecided prepared
-    transactions are deleted.
+    transactions with records for the selected topics are deleted.
     """
     partition: _builtins.int
     standby_source: _builtins.str
     """Selects the topics whose `standby.source` has this value. If the broker knows none, the call
-    fails with NotReady.
+    fails with InvalidRequest.
     """
     def __init__(
         self,

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1blogcluster/v1/restore.proto\x12\rlogcluster.v1\"\xbe\x01\n\x14\x41ppendBatchesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x10\n\x08topic_id\x18\x03 \x01(\x0c\x12\x12\n\nrestore_id\x18\x04 \x01(\t\x12\x1b\n\x13previous_end_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12\x18\n\x10log_start_offset\x18\x07 \x01(\x03\x12\x16\n\x0estandby_source\x18\x08 \x01(\t\"i\n\x15\x41ppendBatchesResponse\x12\x18\n\x10log_start_offset\x18\x01 \x01(\x03\x12\x16\n\x0elog_end_offset\x18\x02 \x01(\x03\x12\x1e\n\x16open_transaction_count\x18\x03 \x01(\x05\x32l\n\x0eRestoreService\x12Z\n\rAppendBatches\x12#.logcluster.v1.AppendBatchesRequest\x1a$.logcluster.v1.AppendBatchesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1blogcluster/v1/restore.proto\x12\rlogcluster.v1\"\xd4\x01\n\x14\x41ppendBatchesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x10\n\x08topic_id\x18\x03 \x01(\x0c\x12\x12\n\nrestore_id\x18\x04 \x01(\t\x12\x1b\n\x13previous_end_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12\x18\n\x10log_start_offset\x18\x07 \x01(\x03\x12\x16\n\x0estandby_source\x18\x08 \x01(\t\x12\x14\n\x0cproducer_ids\x18\t \x03(\x03\"\x81\x01\n\x15\x41ppendBatchesResponse\x12\x18\n\x10log_start_offset\x18\x01 \x01(\x03\x12\x16\n\x0elog_end_offset\x18\x02 \x01(\x03\x12\x1e\n\x16open_transaction_count\x18\x03 \x01(\x05\x12\x16\n\x0elast_sequences\x18\x04 \x03(\x05\x32l\n\x0eRestoreService\x12Z\n\rAppendBatches\x12#.logcluster.v1.AppendBatchesRequest\x1a$.logcluster.v1.AppendBatchesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,9 +22,9 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.v1.restore_pb2',
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_APPENDBATCHESREQUEST']._serialized_start=47
-  _globals['_APPENDBATCHESREQUEST']._serialized_end=237
-  _globals['_APPENDBATCHESRESPONSE']._serialized_start=239
-  _globals['_APPENDBATCHESRESPONSE']._serialized_end=344
-  _globals['_RESTORESERVICE']._serialized_start=346
-  _globals['_RESTORESERVICE']._serialized_end=454
+  _globals['_APPENDBATCHESREQUEST']._serialized_end=259
+  _globals['_APPENDBATCHESRESPONSE']._serialized_start=262
+  _globals['_APPENDBATCHESRESPONSE']._serialized_end=391
+  _globals['_RESTORESERVICE']._serialized_start=393
+  _globals['_RESTORESERVICE']._serialized_end=501
 # @@protoc_insertion_point(module_scope)

@@ -3,8 +3,10 @@
 isort:skip_file
 """
 
+from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -28,6 +30,7 @@ class AppendBatchesRequest(_message.Message):
     BATCHES_FIELD_NUMBER: _builtins.int
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
+    PRODUCER_IDS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     topic_id: _builtins.bytes
@@ -50,6 +53,10 @@ class AppendBatchesRequest(_message.Message):
     """Must equal the topic's `standby.source`. Otherwise the call fails with OffsetNotAvailable,
     whose fact `standby_source` is the value that the leader knows.
     """
+    @_builtins.property
+    def producer_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The producers whose `last_sequences` are wanted."""
+
     def __init__(
         self,
         *,
@@ -61,10 +68,11 @@ class AppendBatchesRequest(_message.Message):
         batches: _builtins.bytes = ...,
         log_start_offset: _builtins.int = ...,
         standby_source: _builtins.str = ...,
+        producer_ids: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "log_start_offset", b"log_start_offset", "partition", b"partition", "previous_end_offset", b"previous_end_offset", "restore_id", b"restore_id", "standby_source", b"standby_source", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "log_start_offset", b"log_start_offset", "partition", b"partition", "previous_end_offset", b"previous_end_offset", "producer_ids", b"producer_ids", "restore_id", b"restore_id", "standby_source", b"standby_source", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -77,6 +85,7 @@ class AppendBatchesResponse(_message.Message):
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     OPEN_TRANSACTION_COUNT_FIELD_NUMBER: _builtins.int
+    LAST_SEQUENCES_FIELD_NUMBER: _builtins.int
     log_start_offset: _builtins.int
     log_end_offset: _builtins.int
     """Everything below this offset is committed."""
@@ -85,16 +94,23 @@ class AppendBatchesResponse(_message.Message):
     before the topic became read-only, and each will still append its marker. Until then, a request
     with new batches fails with ConcurrentTransactions.
     """
+    @_builtins.property
+    def last_sequences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For each of `producer_ids`, the sequence number of its last record below `log_end_offset`, or
+        -1 if the partition does not remember the producer.
+        """
+
     def __init__(
         self,
         *,
         log_start_offset: _builtins.int = ...,
         log_end_offset: _builtins.int = ...,
         open_transaction_count: _builtins.int = ...,
+        last_sequences: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "open_transaction_count", b"open_transaction_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_sequences", b"last_sequences", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "open_transaction_count", b"open_transaction_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1137,7 +1137,7 @@ class ImportRightsRequest(_message.Message):
     standby_source: _builtins.str
     """Set by a standby, and accepted only while a topic has this `standby.source`. Existing users and
     quotas are then replaced, a quota without a value is removed, and the fields below apply. The
-    caller's own user is never changed, and a request that would lock the caller out is refused.
+    caller must be a super user, and its own user is never changed, so it cannot be locked out.
     """
     @_builtins.property
     def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateUserRequest]:

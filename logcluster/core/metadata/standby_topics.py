@@ -1,0 +1,61 @@
+"""Recognizes the read-only topics of a standby by their setting `standby.source`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.core.metadata.image import MetadataImage, TopicImage
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.model.errors import InvalidRequest, PreconditionFailed
+from logcluster.model.ids import TopicId
+from logcluster.model.standby_errors import read_only_error
+
+PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
+
+
+def standby_source_of(topic: TopicImage | None) -> str:
+    """Return the topic's `standby.source`; empty for a normal or unknown topic."""
+    return "" if topic is None else topic.config.get(STANDBY_SOURCE_KEY, "")
+
+
+def is_read_only(image: MetadataImage, topic_id: TopicId) -> bool:
+    """Whether the topic belongs to a standby."""
+    return bool(standby_source_of(image.topics.get(topic_id)))
+
+
+def check_writable(topic: TopicImage | None) -> None:
+    """Raise `TopicReadOnly` if the topic belongs to a standby."""
+    if topic is not None and standby_source_of(topic):
+        raise read_only_error(topic.name)
+
+
+def check_standby_source(topic: TopicImage, expected: str | None) -> None:
+    """Raise `PreconditionFailed` if the topic's `standby.source` is not the expected one. None accepts any."""
+    found = standby_source_of(topic)
+    if expected is not None and found != expected:
+        raise PreconditionFailed(
+            f"the standby.source of topic {topic.name!r} is {found!r}, not {expected!r}",
+            hint=PROMOTED_HINT,
+            topic=topic.name,
+            standby_source=found,
+        )
+
+
+def require_following(image: MetadataImage, standby_source: str) -> list[TopicImage]:
+    """Return the topics that have exactly this `standby.source`.
+
+    Raises:
+        InvalidRequest: there are none, so the caller is not the standby's current follower.
+    """
+    topics = [topic for topic in image.topics.values() if standby_source_of(topic) == standby_source]
+    if not standby_source or not topics:
+        raise InvalidRequest(
+            f"no topic has the standby.source {standby_source!r}",
+            hint=PROMOTED_HINT,
+        )
+    return topics
+
+
+def accepts_import(topic: TopicImage, standby_source: str) -> bool:
+    """Whether a standby with this `standby.source`, or else a restore, may import the topic's state."""
+    return standby_source_of(topic) == standby_source if standby_source else bool(topic.config.get("restore.id"))
