@@ -23,6 +23,7 @@ from logcluster.broker.tiering.timestamps import RemoteTimestamps
 from logcluster.core.tiering.blocks import Block, BlockEntry, damaged
 from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing, count_below
 from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
+from logcluster.model.limits import MIB
 from logcluster.objects.remote_partition import RemotePartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -36,6 +37,8 @@ BLOCKS_AHEAD: Final = 8
 RETRY_MS: Final = 100
 """How often a reader asks again while the cache has no room for its load."""
 WAIT_MS_MAX: Final = 60_000
+_INDEXES_SIZE_BYTES_MIN: Final = 2 * MIB
+"""A read needs a manifest, a page and an index at once. With less room, they could evict each other for ever."""
 _EXTENT_SIZE_BYTES: Final = 450
 _INDEX_EXPANSION: Final = 12
 _ENTRY_SIZE_BYTES: Final = 700
@@ -65,7 +68,8 @@ class RemoteReader:
         self._clock = clock
         self._waiters: list[asyncio.Future[None]] = []
         # Separate budgets, so that blocks never displace the indexes through which their readers find them.
-        self._indexes = LoadingCache(cache_bytes_max // 8, clock=clock, scope=scope, on_loaded=self._wake)
+        index_bytes_max = max(cache_bytes_max // 8, _INDEXES_SIZE_BYTES_MIN)
+        self._indexes = LoadingCache(index_bytes_max, clock=clock, scope=scope, on_loaded=self._wake)
         self._blocks = LoadingCache(cache_bytes_max * 7 // 8, clock=clock, scope=scope, on_loaded=self._wake)
 
     @property
