@@ -34,14 +34,10 @@ _FOLDERS_SHOWN_MAX: Final = 10
 
 
 class DeletedTopics:
-    """The sweeper of one broker. Subscribe it to the metadata, and spawn `run`.
-
-    Attributes:
-        unknown_folders: folders of this cluster that two consecutive sweeps could neither assign to a topic nor empty.
-    """
+    """The sweeper of one broker. Subscribe it to the metadata, and spawn `run`."""
 
     def __init__(self, store: ObjectStore, status: TieringStatus, *, broker_id: int, clock: Clock) -> None:
-        self.unknown_folders: frozenset[str] = frozenset()
+        self._reported: frozenset[str] = frozenset()
         self._store = store
         self._status = status
         self._broker_id = broker_id
@@ -130,11 +126,11 @@ class DeletedTopics:
     def _report(self, unknown: frozenset[str]) -> None:
         """A folder that is unknown for the first time may belong to a topic that this broker has yet to learn of."""
         confirmed = unknown & self._suspects
-        if new := sorted(confirmed - self.unknown_folders):
+        if new := sorted(confirmed - self._reported):
             log.warning("tiering_folders_unknown", folders=len(new), first=new[:_FOLDERS_SHOWN_MAX])
         if unknown != confirmed:
             self._schedule(FOLLOW_UP_MS)
-        self.unknown_folders, self._suspects = confirmed, unknown
+        self._reported, self._suspects = confirmed, unknown
 
 
 def _first_leader(topic: TopicImage) -> int | None:

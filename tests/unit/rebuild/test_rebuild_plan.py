@@ -7,13 +7,30 @@ from dataclasses import replace
 import pytest
 
 from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord
+from logcluster.core.metadata.records import (
+    ConfigRecord,
+    FeatureLevelRecord,
+    PartitionRecord,
+    RegisterBrokerRecord,
+    RemoteLogRecord,
+    RemoveTopicRecord,
+    TopicRecord,
+)
 from logcluster.core.rebuild.copies import best_copies
 from logcluster.core.rebuild.plan import plan_rebuild
-from logcluster.core.rebuild.reports import BrokerReport, LogReport, MetadataReport, NodeReport, VoterReport
+from logcluster.core.rebuild.remote_logs import StoredLog
+from logcluster.core.rebuild.reports import (
+    BrokerReport,
+    LogReport,
+    MetadataReport,
+    NodeReport,
+    StoreLocation,
+    VoterReport,
+)
 from logcluster.model.errors import LogClusterError
-from logcluster.model.ids import TopicId
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.tiering.remote_log import RemoteLog
 
 ORDERS = TopicId(b"o" * 16)
 
@@ -35,7 +52,7 @@ def node(node_id: int, *logs: LogReport, last_index: int | None = None, **fields
     return NodeReport(node_id=node_id, metadata=metadata, brokers=(broker,), **fields)
 
 
-def plan(survivor, *others, lost=(1, 2), in_sync=(0, 1, 2), more=(), counts=None):
+def plan(survivor, *others, lost=(1, 2), in_sync=(0, 1, 2), more=(), counts=None, stored=None):
     ports = {"grpc_port": 1, "lane_port": 2, "http_port": 3, "host": "h", "incarnation_id": b"i", "broker_epoch": 1}
     records = [
         *(RegisterBrokerRecord(broker_id=one, directory_id=disk(one), fenced=False, **ports) for one in (0, 1, 2)),
@@ -44,7 +61,7 @@ def plan(survivor, *others, lost=(1, 2), in_sync=(0, 1, 2), more=(), counts=None
         *more,
     ]
     image, _ = EMPTY.apply(records, offset=9, term=3)
-    return plan_rebuild(image, survivor, others, lost=set(lost), partition_counts=counts or {})
+    return plan_rebuild(image, survivor, others, lost=set(lost), partition_counts=counts or {}, stored=stored)
 
 
 @pytest.mark.parametrize(
@@ -134,3 +151,48 @@ SURVIVOR = node(0, last_index=9)
 def test_an_unsafe_rebuild_is_refused(nodes, options, message) -> None:
     with pytest.raises(LogClusterError, match=message):
         plan(*nodes, **options)
+
+
+KEY = TopicIdPartition(ORDERS, 0)
+KNOWN = RemoteLog(start_offset=3, revision=4, end_offset=5, segment_count=1, manifest="old")
+FOUND = RemoteLog(revision=7, end_offset=9, segment_count=2, manifest="new")
+TIERED = (FeatureLevelRecord(feature_level=3), RemoteLogRecord(topic_id=ORDERS, partition=0, remote_log=KNOWN))
+
+
+def test_a_cluster_that_may_have_tiered_records_is_not_rebuilt_without_the_store() -> None:
+    survivor = node(0, log(9), last_index=9)
+    noted = replace(survivor, brokers=(replace(survivor.brokers[0], store=StoreLocation(url="file:///store")),))
+    enabled = [ConfigRecord(topic="orders", key="remote.storage.enable", value="true")]
+    for report, more in ((survivor, TIERED), (survivor, enabled), (noted, ())):
+        with pytest.raises(LogClusterError, match="must read the object store"):
+            plan(report, more=more)
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [
+        ({KEY: StoredLog(FOUND)}, replace(FOUND, start_offset=3)),
+        ({KEY: StoredLog(replace(FOUND, start_offset=6, revision=2))}, replace(FOUND, start_offset=6, revision=4)),
+        ({}, RemoteLog(start_offset=3, revision=5)),
+    ],
+)
+def test_the_store_decides_the_remote_log_but_deleted_records_stay_deleted(stored, expected) -> None:
+    assert plan(node(0, log(9), last_index=9), more=TIERED, stored=stored).image.remote_log(KEY) == expected
+
+
+def test_segments_whose_manifest_is_unusable_stop_the_rebuild() -> None:
+    survivor = node(0, log(9), last_index=9)
+    for more, stored in ((TIERED, StoredLog()), ((), StoredLog(problem="wrong checksum"))):
+        with pytest.raises(LogClusterError, match="no usable manifest"):
+            plan(survivor, more=more, stored={KEY: stored})
+    first_upload, other_topic = {KEY: StoredLog()}, {TopicIdPartition(TopicId(b"x" * 16), 0): StoredLog(problem="bad")}
+    assert plan(survivor, stored=first_upload | other_topic).remote_logs.records == []
+
+
+def test_metadata_from_before_tiering_is_made_fit_for_the_adopted_records() -> None:
+    compacted = [ConfigRecord(topic="orders", key="cleanup.policy", value="compact")]
+    key = TopicIdPartition(ORDERS, 2)
+    image = plan(node(0, log(9), last_index=9), more=compacted, stored={key: StoredLog(FOUND)}).image
+    topic = image.topics[ORDERS]
+    assert (image.feature_level, len(topic.partitions), image.remote_log(key)) == (3, 3, FOUND)
+    assert topic.config == {"cleanup.policy": "delete", "retention.bytes": "-1", "retention.ms": "-1"}

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from support.sim import tiered_cluster
 
+from logcluster.broker.rebuild.stored_logs import survey_store
 from logcluster.broker.rebuild.stored_metadata import install
 from logcluster.broker.rebuild.survey import survey_node
+from logcluster.broker.tiering.deleted_topics import FOLLOW_UP_MS
 from logcluster.core.raft.messages import VoterId
 from logcluster.core.rebuild.plan import plan_rebuild
+from logcluster.model.errors import InvalidRequest
 from logcluster.model.rebuilds import generation_of
 from logcluster.sim.simulated_node import SimulatedNode
+from logcluster.sim.tiering.store import Bucket, StoreClient
 from logcluster.sim.world import World, WorldOptions
 from logcluster.storage.raft_store import RaftStore
 
@@ -21,8 +26,8 @@ VOTERS = (0, 1, 2)
 class Cluster:
     """The steps of docs/recovery.md on a simulated cluster, and the records that it has acknowledged."""
 
-    def __init__(self, brokers: tuple[int, ...] = VOTERS, **options) -> None:
-        self.world = World(1, WorldOptions(brokers=brokers[-1] + 1, settings=SETTINGS, **options))
+    def __init__(self, brokers: tuple[int, ...] = VOTERS, settings=SETTINGS, **options) -> None:
+        self.world = World(1, WorldOptions(brokers=brokers[-1] + 1, settings=settings, **options))
         self.nodes, self.brokers = self.world.nodes, brokers
         self.acknowledged: dict[str, dict[tuple[int, int], bytes]] = {}
         self.unexpected: list[str] = []
@@ -85,10 +90,10 @@ class Cluster:
         node = self.nodes[node_id]
         return survey_node(node.disk, "/data", RaftStore(node.store).load)
 
-    def rebuild(self, node_id: int, *, reported=(), lost=(), counts=None):
+    def rebuild(self, node_id: int, *, reported=(), lost=(), counts=None, stored=None):
         survivor, image = self.survey(node_id)
         others = [self.survey(other)[0] for other in reported]
-        plan = plan_rebuild(image, survivor, others, lost=set(lost), partition_counts=counts or {})
+        plan = plan_rebuild(image, survivor, others, lost=set(lost), partition_counts=counts or {}, stored=stored)
         install(
             RaftStore(self.nodes[node_id].store), plan.image, VoterId(node_id, bytes.fromhex(survivor.directory_id))
         )
@@ -281,5 +286,59 @@ def test_old_voters_that_reappear_form_no_second_quorum() -> None:
         await cluster.until(lambda: cluster.controllers() == [0], "node 0 leads again")
         await cluster.add_voters(1, 2)
         await cluster.fail_over()
+
+    cluster.run(script)
+
+
+@pytest.mark.usefixtures("separate_controllers")
+def test_a_stale_survivor_loses_no_tiered_record() -> None:
+    cluster = Cluster(brokers=(3, 4), settings={**SETTINGS, **tiered_cluster.SETTINGS})
+    bucket = Bucket(cluster.world)
+    cluster.world.open_object_store = lambda node_id: StoreClient(bucket, node_id)
+    tiered = {**tiered_cluster.TIERED, "local.retention.ms": 0}
+
+    def replicas():
+        return [one.replica for node_id in (3, 4) for one in cluster.nodes[node_id].node.replicas.partitions]
+
+    async def upload(*topics: str) -> None:
+        for topic in topics:
+            await cluster.write(topic)
+        await cluster.until(lambda: not any(one.log.size_bytes for one in replicas() if one.topic in topics), "uploads")
+
+    async def script() -> None:
+        await cluster.start(0, 1, 2, 3, 4)
+        await cluster.until(lambda: cluster.nodes[3].node.loader.image.feature_level >= 3, "the upgrade")
+        async with cluster.connect() as client:
+            await client.admin.create_topic("stale", assignments=[[3, 4]], config=tiered)
+            await client.admin.create_topic("later", assignments=[[4, 3]])
+        await upload("stale")
+        cluster.kill(0)
+
+        async with cluster.connect() as client:
+            await client.admin.alter_topic("later", tiered)
+            await client.admin.create_topic("unknown", assignments=[[3, 4]], config=tiered)
+        for _ in range(2):
+            await upload("stale", "later", "unknown")
+        committed = {one.topic: one.remote for one in replicas()}
+        cluster.kill(1, 2, wipe=True)
+        cluster.kill(3, 4)
+        await cluster.until(lambda: not bucket.pending_count, "the store is idle")
+        segments = {path for path in bucket.objects if path.endswith(".segment")}
+
+        with pytest.raises(InvalidRequest, match="must read the object store"):
+            cluster.rebuild(0, reported=(3, 4), lost=(1, 2))
+        assert cluster.survey(3)[0].brokers[0].store.url == "file:///store"
+        stored = await survey_store(StoreClient(bucket, 0), cluster.survey(0)[0].cluster_id)
+        plan = cluster.rebuild(0, reported=(3, 4), lost=(1, 2), stored=stored)
+        assert {one.topic: one.remote_log for one in plan.remote_logs.adopted} == committed
+        await cluster.start(0, 1, 2, 3, 4)
+        await cluster.check_records()
+        async with cluster.connect() as client:
+            for topic in ("later", "unknown"):
+                await client.admin.alter_topic(topic, tiered)
+        await upload("stale", "later", "unknown")
+        await cluster.world.sleep_ms(FOLLOW_UP_MS)  # every kind of sweep has run
+        assert segments < bucket.objects.keys()
+        await cluster.check_records()
 
     cluster.run(script)
