@@ -94,12 +94,12 @@ class GroupLags:
         except LogClusterError:
             lag.unknown_count += 1
             return None
-        first_unread = max(committed, partition.log.log_start_offset)
+        first_unread = max(committed, partition.replica.start_offset)
         records = partition.high_watermark - first_unread
         if records <= 0:
             return None
         lag.records += records
-        return Unread((group, key), partition, first_unread)
+        return Unread((group, key), partition.replica, first_unread)
 
     def set_series_max(self, series_max: int) -> None:
         """Use another limit from the next scrape on."""

@@ -185,7 +185,7 @@ def _collect_partition(sink: Sink, partition: Partition) -> None:
     replica = partition.replica
     appended = replica.appended_size_bytes + replica.replicated_size_bytes
     records = replica.appended_record_count + replica.replicated_record_count
-    sink.put("logcluster_partition_log_start_offset", log.log_start_offset, *labels)
+    sink.put("logcluster_partition_log_start_offset", partition.replica.start_offset, *labels)
     sink.put("logcluster_partition_log_end_offset", log.log_end_offset, *labels)
     sink.put("logcluster_partition_high_watermark", partition.high_watermark, *labels)
     sink.put("logcluster_partition_size_bytes", log.size_bytes, *labels)

@@ -151,7 +151,7 @@ class QueueDepths:
                 depth.blocked += description.blocked_offset is not None
                 if description.depth + new_count:
                     offset = seen.read_offset if description.oldest_offset is None else description.oldest_offset
-                    offset = max(offset, replica.log.log_start_offset)
+                    offset = max(offset, replica.start_offset)
                     unread.append((depth, Unread((group, replica.topic_id_partition), replica, offset)))
         for group_queues in self._queues.all_awake():
             for session in group_queues.sessions.by_id.values():

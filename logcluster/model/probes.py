@@ -420,6 +420,7 @@ PROBES: Final[Mapping[str, str]] = {
     "queue.poll.overtaken": "a worker requested records while its previous request was still waiting",
     "queue.read.failed": "an attempt to read the log for a queue failed",
     "queue.read.passed_deleted": "retention had deleted records that a queue had not read",
+    "queue.read.waited_for_store": "a queue delivered nothing until the object store provided its next records",
     "queue.record.deleted_before_delivery": "retention had deleted a record that a queue had read",
     "queue.record.read_again": "a delivered record had to be read from the log again",
     "queue.retention.expires_records": "records were to be deleted that a queue might not have finished",

@@ -67,7 +67,7 @@ def has_settled(leadership: Leadership) -> bool:
 
 
 def _mark(partition: Partition, leadership: Leadership) -> MarkedPartition:
-    start_offset, end_offset = partition.log.log_start_offset, partition.high_watermark
+    start_offset, end_offset = partition.replica.start_offset, partition.high_watermark
     return MarkedPartition(partition.topic_id_partition, leadership.leader_epoch, start_offset, end_offset)
 
 

@@ -42,7 +42,7 @@ class LeaseLeader:
         """Lease records. Cancellation: they stay leased only if the request has an attempt ID."""
         queue, core = await self._caught_up(request.queue, request.count_max, timeout_ms)
         count = min(request.count_max, max(1, RESPONSE_SIZE_BYTES_MAX // queue.record_size_bytes))
-        if queue.limit is not None and queue.limit.is_holding_back:
+        if queue.is_holding_back:
             count = 0
         wall_ms = self._clock.now_ms()
         leases = core.lease(count, request.lease_ms, request.attempt, self._clock.monotonic_ms(), wall_ms)
@@ -54,7 +54,7 @@ class LeaseLeader:
         key = core.leases.key = core.leases.key or self._new_key()
         by_offset = {lease.offset: lease for lease in leases}
         try:
-            portions, _ = await queue.reader.take(list(by_offset))
+            portions, _, _ = await queue.reader.take(list(by_offset))
             sent = _fill(response.records, portions, by_offset)
             if len(sent) < len(leases):
                 core.leases.give_back(sorted(set(leases).difference(sent)))

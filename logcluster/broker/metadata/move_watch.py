@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
+from logcluster.broker.replication import sizes
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -20,7 +21,6 @@ from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import in_turns
-from logcluster.storage.log import PartitionLog
 
 log = get_logger("replicas")
 
@@ -115,7 +115,7 @@ class MoveWatch:
         if move is None or partition is None or leader is None:
             self._meters.pop(key, None)
             return None
-        bytes_from = partial(_bytes_from, partition.log)
+        bytes_from = partial(sizes.bytes_from, partition.log)
         known = self._meters.get(key)
         if known is None or known[0] is not leader or known[1].move != move:
             now_ms = self._clock.monotonic_ms()
@@ -161,18 +161,3 @@ class MoveWatch:
             )
         self._stalled_since_ms, self._reported = since_ms, dict.fromkeys(stalled)
         self.remaining_bytes, self.stalled_count = remaining_bytes, len(stalled)
-
-
-def _bytes_from(partition_log: PartitionLog, offset: int) -> int:
-    """Estimate the size of a log from an offset on, without I/O, as if a segment's records had equal sizes."""
-    offset, size_bytes = max(offset, partition_log.log_start_offset), 0
-    for segment in reversed(partition_log.files.segments.segments):
-        if offset <= segment.base_offset:
-            size_bytes += segment.size_bytes
-            continue
-        if offset < segment.next_offset:
-            size_bytes += (
-                segment.size_bytes * (segment.next_offset - offset) // (segment.next_offset - segment.base_offset)
-            )
-        break
-    return size_bytes

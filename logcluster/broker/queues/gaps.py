@@ -16,7 +16,7 @@ GAPS_MAX: Final = 50_000
 
 
 class UnreadGaps:
-    """The gaps ahead of one queue. Only a log with transactions is scanned, and each part of it only once."""
+    """The gaps ahead of one queue. Only a local log with transactions is scanned, and each part of it only once."""
 
     __slots__ = ("_count", "_gaps", "_replica", "_scanned_offset")
 
@@ -38,6 +38,7 @@ class UnreadGaps:
         self.count(from_offset)
         for _ in range(READS_MAX):
             known = self._scanned_offset
+            # Only the local log is scanned: counting must neither download the backlog nor depend on the store.
             offset = max(known, from_offset, replica.log.transactions.first_offset, replica.log.log_start_offset)
             if offset >= replica.last_stable_offset or len(self._gaps) >= GAPS_MAX:
                 return

@@ -9,9 +9,11 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.group_queues import GroupQueues
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.queues.reading import STORE_ERRORS, STORE_WAIT_MS
 from logcluster.broker.queues.requeueing import requeue
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.reads import remote_source
 from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.core.queues.deliveries import QueueDescription, RecordDescription, Refusal
@@ -110,12 +112,22 @@ class QueueInspector:
             timestamp_ms = 0
             # A read that fails is reported as the stall, together with the counts.
             if oldest_offset is not None and (stall is None or stall.reason != "read-failed"):
-                portions = await queue.reader.scan(oldest_offset, 1, lambda _: True)
-                records = await self._unpack(portions, 2 * BATCH_SIZE_BYTES_MAX)
-                timestamp_ms = records[0].timestamp if records else 0
+                timestamp_ms = await self._timestamp_at(queue, oldest_offset)
         except LogClusterError as error:
             return DescribedPartition(replica.topic, replica.index, None, error=error)
         return DescribedPartition(replica.topic, replica.index, description, core.end_offset, timestamp_ms, stall=stall)
+
+    async def _timestamp_at(self, queue: QueuePartitionDriver, offset: int) -> int:
+        """The time of the first record from an offset on; 0 if there is none, or the object store fails or is slow."""
+        replica = queue.leadership.replica
+        is_remote = remote_source(replica, max(offset, replica.start_offset)) is not None
+        try:
+            async with asyncio.timeout(STORE_WAIT_MS / 1000 if is_remote else None):
+                portions = await queue.reader.scan(offset, 1, lambda _: True)
+        except (TimeoutError, *STORE_ERRORS):
+            return 0
+        records = await self._unpack(portions, 2 * BATCH_SIZE_BYTES_MAX)
+        return records[0].timestamp if records else 0
 
     async def peek(
         self, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from logcluster.model.errors import LogClusterError
+
 
 class Limit(Protocol):
     """The length limit of one loaded queue partition."""
 
     is_holding_back: bool
     """No record may be delivered, because the oldest ones may have to end first."""
+    failure: LogClusterError | None
+    """Why the backlog cannot be measured at present."""
 
     def on_change(self) -> None:
         """Records were committed, or the queue has changed."""

@@ -7,7 +7,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
+from itertools import filterfalse, pairwise
 from typing import Final, TypeVar
 
 from logcluster.broker.queues.environment import Environment
@@ -16,14 +16,18 @@ from logcluster.broker.queues.gaps import UnreadGaps
 from logcluster.broker.queues.priority_scan import needs_cutting, prioritized
 from logcluster.broker.queues.reading import (
     READ_SIZE_BYTES_MAX,
+    STORE_ERRORS,
+    STORE_WAIT_MS,
     CommittedRead,
     StoredBatch,
     log_generation,
     may_be_compacted,
     read_log,
     read_tail,
+    retry_pause_ms,
 )
 from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Portion, RecordWindow
+from logcluster.broker.replication.reads import remote_source
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.priorities import Priorities
 from logcluster.core.queues.queue_partition import QueuePartitionState
@@ -38,7 +42,6 @@ from logcluster.runtime.event_log import get_logger
 log = get_logger("queues")
 
 Decoded = TypeVar("Decoded")
-RETRY_PAUSE_MS: Final = 100
 FAILURE_AGE_MS_MAX: Final = 10_000
 COMPACTED_AT_ONCE_COUNT_MAX: Final = 1_000
 CUT_AT_ONCE_SIZE_BYTES_MAX: Final = 128 * KIB
@@ -58,6 +61,8 @@ class LogReader:
         core: set when the queue state is loaded.
         failure: why reading ahead currently fails.
         is_reading: `on_records` will be called again.
+        is_waiting_for_store: the next records to deliver are being loaded from the object store.
+        store_failure: why that currently fails.
     """
 
     def __init__(
@@ -73,7 +78,8 @@ class LogReader:
         self._on_records = on_records
         self.failure: LogClusterError | None = None
         self._redelivery_failure: tuple[LogClusterError, int] | None = None
-        self.is_reading = False
+        self.is_reading = self.is_waiting_for_store = False
+        self.store_failure: LogClusterError | None = None
         self._is_over = False
         self._checked_generation = -1
         """Of the log when the unfinished records were last looked up in it."""
@@ -87,7 +93,7 @@ class LogReader:
         self._is_over = True
         self.window.clear()
         self._expiry.end()
-        self.core = self.failure = self._redelivery_failure = None
+        self.core = self.failure = self.store_failure = self._redelivery_failure = None
         self._on_records = _nothing
 
     def follow_log(self) -> None:
@@ -121,8 +127,8 @@ class LogReader:
                 if gone and not self._is_over:
                     core.forget_compacted(gone)
                     self._on_records()
-        except LogClusterError:
-            await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)  # a later `follow_log` starts over
+        except LogClusterError as error:
+            await self._environment.clock.sleep_ms(retry_pause_ms(error))  # a later `follow_log` starts over
         finally:
             self._is_checking = False
 
@@ -157,21 +163,21 @@ class LogReader:
                     times = dict(self._expiry.times(batch.cut))
                     core.set_expiries([(offset, times.get(offset, 0)) for offset in found])
                 self._on_records()
-        except LogClusterError:
-            await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)  # a later `follow_queue` starts over
+        except LogClusterError as error:
+            await self._environment.clock.sleep_ms(retry_pause_ms(error))  # a later `follow_queue` starts over
         finally:
             self._is_retiming = False
 
     @property
     def log_start_offset(self) -> int:
         """Records below it are deleted."""
-        return self._replica.log.log_start_offset
+        return self._replica.start_offset
 
     @property
     def redelivery_failure(self) -> LogClusterError | None:
         """Why a recent attempt to read records again has failed, unless a later one has succeeded."""
-        if self._redelivery_failure is None:
-            return None
+        if self.store_failure is not None or self._redelivery_failure is None:
+            return self.store_failure
         error, failed_ms = self._redelivery_failure
         return error if self._environment.clock.monotonic_ms() - failed_ms < FAILURE_AGE_MS_MAX else None
 
@@ -237,8 +243,9 @@ class LogReader:
                     if self.failure is None or self.failure.code != error.code:
                         partition = str(self._replica.topic_partition)
                         log.warning("queue_read_failed", partition=partition, error=repr(error))
+                        self._on_records()  # requests that wait for the reader can report the failure
                     self.failure = error
-                    await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)
+                    await self._environment.clock.sleep_ms(retry_pause_ms(error))
         finally:
             self.is_reading, self.failure = False, None
             self._report_progress()
@@ -352,8 +359,12 @@ class LogReader:
         turns.spend(header.record_count + len(data) // KIB)
         return HeldBatch(stored, cut_batch(data, header))
 
-    async def take(self, offsets: Sequence[int]) -> tuple[list[Portion], list[int]]:
-        """The records at these ascending offsets, and the offsets of those that are in the log no more.
+    async def take(self, offsets: Sequence[int]) -> tuple[list[Portion], list[int], Sequence[int]]:
+        """Find the records at these ascending offsets.
+
+        Returns:
+            The records; the offsets of those that are no longer in the log; and the last offsets, from the first
+            record that the object store did not provide in time. The caller must give those back to the queue.
 
         Raises:
             LogClusterError: the log cannot be read.
@@ -364,20 +375,63 @@ class LogReader:
         deleted_count = bisect_left(offsets, self.log_start_offset)
         portions, missing = self.window.take(offsets[deleted_count:] if deleted_count else offsets)
         if not missing and not deleted_count:
-            return portions, missing
+            return portions, missing, ()
         probe("queue.record.read_again")
         try:
-            found, gone = await self.look([*offsets[:deleted_count], *missing])
+            found, gone, left = await self._look_briefly([*offsets[:deleted_count], *missing])
         except LogClusterError as error:
             self._redelivery_failure = (error, self._environment.clock.monotonic_ms())
             raise
         self._redelivery_failure = None
         for portion in found:
             self._keep(portion)
-        return sorted([*portions, *found], key=lambda portion: portion.offsets[0]), gone
+        portions = sorted([*portions, *found], key=lambda portion: portion.offsets[0])
+        if not left:
+            return portions, gone, ()
+        self.put_back(portions, left[0])
+        if not self.is_waiting_for_store and not self._is_over:
+            self.is_waiting_for_store = True
+            self._environment.scope.spawn(self._wait_for_store(left), name=f"store-{self._replica.index}")
+        before = [portion for portion in portions if portion.offsets[-1] < left[0]]
+        return before, gone, offsets[bisect_left(offsets, left[0]) :]
+
+    async def _look_briefly(self, offsets: list[int]) -> tuple[list[Portion], list[int], list[int]]:
+        """As `look`, but also return the offsets that are left when the object store fails or is slow.
+
+        The caller's locks are running, and its response may have records of other queues.
+        """
+        portions: list[Portion] = []
+        gone: list[int] = []
+        clock = self._environment.clock
+        deadline_ms = clock.monotonic_ms() + STORE_WAIT_MS
+        with suppress(TimeoutError, *STORE_ERRORS):
+            while offsets:
+                is_remote = remote_source(self._replica, offsets[0]) is not None
+                async with asyncio.timeout((deadline_ms - clock.monotonic_ms()) / 1000 if is_remote else None):
+                    offsets = await self._read_again(offsets, portions, gone)
+        return portions, gone, offsets
+
+    async def _wait_for_store(self, offsets: list[int]) -> None:
+        """Load the first of these records into the window, unless they are finished or deleted before that."""
+        probe("queue.read.waited_for_store")
+        try:
+            while self.core is not None and (offsets := list(filterfalse(self.core.is_finished, offsets))):
+                try:
+                    portions, _ = await self.look(offsets, WINDOW_SIZE_BYTES_MAX // 2)
+                except LogClusterError as error:
+                    self.store_failure = error
+                    self._on_records()
+                    await self._environment.clock.sleep_ms(retry_pause_ms(error))
+                else:
+                    for portion in portions:
+                        self._keep(Portion(portion.batch, []))
+                    break
+        finally:
+            self.is_waiting_for_store, self.store_failure = False, None
+        self._on_records()
 
     async def look(self, offsets: list[int], size_bytes_max: int | None = None) -> tuple[list[Portion], list[int]]:
-        """As `take`, for who does not take them.
+        """The records at these offsets and the offsets of deleted ones, without taking them. Raises: as `take`.
 
         Args:
             size_bytes_max: the last ones are left out when the batches read until then are so large.
@@ -427,7 +481,7 @@ class LogReader:
     async def scan(self, from_offset: int, count_max: int, is_wanted: Callable[[int], bool]) -> list[Portion]:
         """Records from an offset on that nobody needs to have read. Raises and cancellation: as `take`."""
         portions: list[Portion] = []
-        from_offset = max(from_offset, self._replica.log.log_start_offset)
+        from_offset = max(from_offset, self._replica.start_offset)
         read_count = count_max
         while count_max and from_offset < self._replica.last_stable_offset:
             read = await self._read_at(from_offset, read_count)
@@ -447,14 +501,14 @@ class LogReader:
 
     async def _read_again(self, offsets: list[int], portions: list[Portion], gone: list[int]) -> list[int]:
         """Find the first of these records, and those near it; returns the offsets that are left."""
-        deleted_count = bisect_left(offsets, self._replica.log.log_start_offset)
+        deleted_count = bisect_left(offsets, self._replica.start_offset)
         if deleted_count:
             gone += offsets[:deleted_count]
             return offsets[deleted_count:]
         try:
             read = await self._read_at(offsets[0], _first_run_length(offsets))
         except OffsetOutOfRange:
-            if offsets[0] < self._replica.log.log_start_offset:
+            if offsets[0] < self._replica.start_offset:
                 return offsets  # deleted in this moment
             raise
         if read.next_offset <= offsets[0]:

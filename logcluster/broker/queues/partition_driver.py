@@ -398,10 +398,15 @@ class QueuePartitionDriver:
         self._touch()
         return acquired
 
+    @property
+    def is_holding_back(self) -> bool:
+        """Whether ready records must wait for the length limit or the object store."""
+        return self.reader.is_waiting_for_store or (self.limit is not None and self.limit.is_holding_back)
+
     def share(self, worker_count: int) -> int:
         """How many records one of so many waiting workers may have; 0: there are none."""
         core = self.core
-        if core is None or (self.limit is not None and self.limit.is_holding_back):
+        if core is None or self.is_holding_back:
             return 0
         ready_count = core.ready_count
         if not ready_count:
@@ -413,20 +418,20 @@ class QueuePartitionDriver:
         """About how large a record is; at least one byte."""
         return max(1, self.reader.window.record_size_bytes)
 
-    async def bodies(self, session_id: str, acquired: Acquired) -> list[Portion]:
-        """The records themselves. Those that retention has deleted meanwhile are finished, and are missing.
+    async def bodies(self, session_id: str, acquired: Acquired) -> tuple[list[Portion], Sequence[int]]:
+        """The records, and the offsets to give back, as `LogReader.take`. Deleted records are finished, and missing.
 
         Raises:
             LogClusterError: the log cannot be read.
         Cancellation: atomic.
         """
-        portions, missing = await self.reader.take(acquired.offsets)
+        portions, missing, left = await self.reader.take(acquired.offsets)
         if missing:
             probe("queue.record.deleted_before_delivery")
             self.settle_now(
                 session_id, [Settlement(part, count, "accept") for part, count in by_delivery_count(acquired, missing)]
             )
-        return portions
+        return portions, left
 
     def give_back(self, session_id: str, acquired: Acquired) -> None:
         """The session never got these."""

@@ -34,7 +34,7 @@ async def requeue(
     originals = await queue.reader.decode_each(offsets, _identify)
     refused = []
     for offset in sorted(checksums):
-        if offset not in originals or offset < replica.log.log_start_offset:
+        if offset not in originals or offset < replica.start_offset:
             reason = "the original record is no longer in the log"
         elif originals[offset][0] != checksums[offset]:
             reason = "the record at the original offset does not match the dead letter"

@@ -96,15 +96,17 @@ class ResponseBuilder:
     async def _part(
         self, session_id: str, queue: QueuePartitionDriver, acquired: Acquired, limits: Limits, *, is_first: bool
     ) -> AcquiredPart | None:
-        """As much as there is room for; None: retention has deleted all of it.
+        """As much as there is room for; None: all of it is deleted, or waits for the object store.
 
         Raises:
             NoRoomLeft: there is none in this answer.
             LogClusterError: the records cannot be read, or the first one fits no answer.
         """
         size_bytes_max = max(limits.size_bytes, limits.first_size_bytes) if is_first else limits.size_bytes
-        portions = await queue.bodies(session_id, acquired)
+        portions, left = await queue.bodies(session_id, acquired)
         if not portions:
+            if left:
+                queue.give_back(session_id, acquired._replace(offsets=acquired.offsets[-len(left) :]))
             return None
         batches, next_offset = _encode(portions, limits.size_bytes, size_bytes_max, is_first=is_first)
         records: Sequence[DecodedRecord] = ()

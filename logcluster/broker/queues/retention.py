@@ -2,7 +2,8 @@
 
 The leader of a partition expires such records in every group's queue, and waits until they are copied. Followers wait
 for the leader's log start offset, which they receive with the records. After an hour without completion, the records
-are deleted anyway, so that dead letters that cannot be written do not fill the disk. For abandoned queues, see
+are deleted anyway, so that dead letters that cannot be written do not fill the disk. That hour starts again
+while a queue waits for the object store, whose records take no disk space. For abandoned queues, see
 `core.queues.idleness`.
 """
 
@@ -14,10 +15,11 @@ from typing import Final
 
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.queues.stalls import read_failure
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
@@ -74,11 +76,11 @@ class RetentionGuard:
 
     def release(self, partition: Partition, end_offset: int) -> int:
         """Below which offset records may be deleted now, given below which they are to be."""
-        if end_offset <= partition.log.log_start_offset or is_internal(partition.topic) or not self._has_queues():
+        if end_offset <= partition.replica.start_offset or is_internal(partition.topic) or not self._has_queues():
             return end_offset
         key, now_ms = partition.topic_id_partition, self._clock.monotonic_ms()
         hold = self._holds.get(key)
-        if hold is None or hold.end_offset <= partition.log.log_start_offset:
+        if hold is None or hold.end_offset <= partition.replica.start_offset:
             hold = self._holds[key] = _Hold(end_offset, now_ms)
             self._scope.spawn(self._wait(partition, hold), name=f"retention-{partition.topic_partition}")
             return 0
@@ -98,20 +100,20 @@ class RetentionGuard:
                 break
             try:
                 async with self._gate:
-                    is_free = await self._is_free(partition, hold.end_offset)
+                    is_free = await self._is_free(partition, hold)
             except LogClusterError:
                 is_free = False  # the next try may reach who knows, or another leader
             if is_free:
                 hold.is_released = True
                 break
-            if hold.end_offset <= partition.log.log_start_offset or partition.log.failure is not None:
+            if hold.end_offset <= partition.replica.start_offset or partition.log.failure is not None:
                 break
             await self._clock.sleep_ms(PAUSE_MS)
         self.on_release(partition)
         if self._holds.get(key) is hold:
             del self._holds[key]
 
-    async def _is_free(self, partition: Partition, end_offset: int) -> bool:
+    async def _is_free(self, partition: Partition, hold: _Hold) -> bool:
         topic_id, index = partition.topic_id_partition
         groups = await self._states.groups_of(topic_id, index, timeout_ms=TIMEOUT_MS)
         if not groups:
@@ -119,15 +121,19 @@ class RetentionGuard:
         leadership = partition.leadership
         if leadership is None:
             return False  # the leader does it
-        return all([await self._has_done(group, leadership, end_offset) for group in groups])
+        return all([await self._has_done(group, leadership, hold) for group in groups])
 
-    async def _has_done(self, group: str, leadership: Leadership, end_offset: int) -> bool:
+    async def _has_done(self, group: str, leadership: Leadership, hold: _Hold) -> bool:
         queue = await self._queues.existing(group, leadership, timeout_ms=TIMEOUT_MS)
         if queue is None:
             return True
         await queue.require_core(timeout_ms=TIMEOUT_MS)
         self._queues.group(group)  # stays awake
-        return expire_below(queue, end_offset, self._clock.now_ms())
+        failures = read_failure(queue), queue.dead_letter_failure
+        is_store_down = any(isinstance(failure, RemoteStorageUnavailable) for failure in failures)
+        if is_store_down and hold.end_offset <= leadership.replica.log.log_start_offset:
+            hold.began_ms = self._clock.monotonic_ms()
+        return expire_below(queue, hold.end_offset, self._clock.now_ms())
 
 
 def expire_below(queue: QueuePartitionDriver, end_offset: int, wall_ms: int) -> bool:

@@ -8,6 +8,7 @@ from typing import Final
 
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.core.queues.read_ahead import KEPT_COUNT_MAX
+from logcluster.model.errors import LogClusterError
 from logcluster.model.queues import QueueStall
 from logcluster.runtime.event_log import get_logger
 
@@ -27,10 +28,16 @@ def find_stall(queue: QueuePartitionDriver, now_ms: int) -> QueueStall | None:
     return None if found is None else QueueStall(queue.name.group, queue.topic, queue.name.partition, *found)
 
 
+def read_failure(queue: QueuePartitionDriver) -> LogClusterError | None:
+    """Why the queue cannot read, deliver again or measure its records at present."""
+    of_limit = None if queue.limit is None else queue.limit.failure
+    return queue.reader.failure or queue.reader.redelivery_failure or of_limit
+
+
 def _find_fault(queue: QueuePartitionDriver) -> tuple[str, str, str] | None:
     if (error := queue.state_failure) is not None:
         return "state-unavailable", f"the queue state cannot be read or written: {error.message}", _CLUSTER_HINT
-    if (error := queue.reader.failure or queue.reader.redelivery_failure) is not None:
+    if (error := read_failure(queue)) is not None:
         hint = error.hint or "check the broker log of the partition's leader; the read is retried automatically"
         return "read-failed", f"records cannot be read: {error.message}", hint
     if (error := queue.dead_letter_failure) is not None:

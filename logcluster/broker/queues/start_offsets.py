@@ -68,7 +68,7 @@ def starting_state(
     Args:
         reset_offset: discard the stored state and start here, or at the nearest offset that the log has.
     """
-    earliest, latest = leadership.replica.log.log_start_offset, leadership.replica.last_stable_offset
+    earliest, latest = leadership.replica.start_offset, leadership.replica.last_stable_offset
     stored, gone = cut_to(stored, known_end_offset(leadership, group))
     if gone:
         probe("queue.state.cut")

@@ -142,6 +142,22 @@ async def find_by_timestamp(
     return remote or local
 
 
+async def find_recent(replica: Replica, timestamp_ms: int, disk: DiskExecutor, *, end_offset: int) -> int:
+    """The offset of the first record since a time, or `end_offset`, in a log whose timestamps ascend.
+
+    The object store is not needed if an older record is on the local disk. Cancellation: atomic.
+    """
+    log, now_ms = replica.log, replica.clock.now_ms()
+    start_offset = max(log.log_start_offset, replica.start_offset)
+    found = await disk.run(
+        lambda: log.offset_for_timestamp(timestamp_ms, start_offset=start_offset, end_offset=end_offset, now_ms=now_ms)
+    )
+    offset = end_offset if found is None else found.offset
+    if offset <= log.log_start_offset and remote_source(replica, replica.start_offset) is not None:
+        found = await find_by_timestamp(replica, timestamp_ms, disk, end_offset=end_offset)
+    return end_offset if found is None else found.offset
+
+
 async def find_max_timestamp(replica: Replica, disk: DiskExecutor, *, end_offset: int) -> TimestampOffset | None:
     """Find the first record with the largest timestamp below `end_offset`. Cancellation: atomic."""
     log = replica.log

@@ -273,7 +273,8 @@ class ReplicaUpkeep:
 
     def released_offset(self, partition: Partition, offset: int) -> int:
         """The offset below which retention may delete records now, given the one below which it wants to."""
-        if self.release is None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
+        frees_disk = offset > partition.log.log_start_offset  # unlike records that are only in the object store
+        if self.release is None or (frees_disk and self._log_manager.space.room is not DiskSpaceLevel.PLENTY):
             return offset
         return self.release(partition, offset)
 

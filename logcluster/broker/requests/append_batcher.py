@@ -190,7 +190,7 @@ def _append_together(
         outcomes = [unexpected(error)] * len(batches)
     if end_turn is not None:
         end_turn()  # the followers need not wait for the rest
-    log_start_offset = leadership.replica.log.log_start_offset
+    log_start_offset = leadership.replica.start_offset
     together: list[Member] = []
     end_offset = deadline_ms = -1
     for member, outcome in zip(members, outcomes, strict=True):

@@ -26,6 +26,12 @@ class Position(Enum):
     """The next offset to be read: the high watermark, or the last stable offset."""
     MAX_TIMESTAMP = auto()
     """The record with the largest timestamp."""
+    EARLIEST_LOCAL = auto()
+    """The first offset that can be read without the object store."""
+    LATEST_TIERED = auto()
+    """The last offset in the object store."""
+    EARLIEST_PENDING_UPLOAD = auto()
+    """The offset after that one. Like it, it does not exist while the store has no records."""
 
 
 class FoundOffset(NamedTuple):
@@ -72,6 +78,15 @@ class OffsetRequests:
         timestamp_ms: int | None = None
         if wanted is Position.EARLIEST:
             offset = partition.replica.start_offset
+        elif wanted is Position.EARLIEST_LOCAL:
+            offset = max(partition.replica.start_offset, log.log_start_offset)
+        elif wanted is Position.LATEST_TIERED or wanted is Position.EARLIEST_PENDING_UPLOAD:
+            remote = partition.replica.remote
+            if remote.end_offset <= partition.replica.start_offset:
+                return FoundOffset()
+            if wanted is Position.LATEST_TIERED:
+                return FoundOffset(remote.end_offset - 1, None, remote.last_leader_epoch)
+            offset = remote.end_offset
         elif wanted is Position.LATEST:
             offset = leadership.state.latest_offset()
             if is_committed_only:

@@ -11,6 +11,7 @@ from itertools import chain, islice
 from typing import Final
 
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.sizes import total_size_bytes
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.rights.storage import TopicPrefixes, storage_quotas
 from logcluster.model.errors import StorageQuotaExceeded
@@ -78,7 +79,7 @@ class StorageQuotas:
                 found = () if is_internal(partition.topic) else tuple(self._prefixes.of(partition.topic))
                 prefixes = self._prefixes_of[partition.topic] = found
             if prefixes:
-                size_bytes = partition.log.size_bytes
+                size_bytes = total_size_bytes(partition.replica)
                 for prefix in prefixes:
                     self._counted[prefix] += size_bytes
         if looked_at < PARTITIONS_PER_HEARTBEAT:

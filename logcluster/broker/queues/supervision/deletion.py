@@ -14,6 +14,7 @@ from typing import Final
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.sizes import total_size_bytes
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicIdPartition
@@ -68,7 +69,7 @@ class FinishedDeletion:
     @property
     def has_work(self) -> bool:
         """Whether there may be something to delete, even if no queue changes."""
-        log_start_offset = self._leadership.replica.log.log_start_offset
+        log_start_offset = self._leadership.replica.start_offset
         if self._stored_offset is None:
             return log_start_offset < self._leadership.replica.log.log_end_offset
         return log_start_offset < self._stored_offset
@@ -95,7 +96,7 @@ class FinishedDeletion:
             self._stored_offset = await _stored_oldest_offset(own)
         assert self._stored_offset is not None
         offset = self._pass_grace(self._stored_offset)
-        if offset > replica.log.log_start_offset:
+        if offset > replica.start_offset:
             for group in await self._queues.groups_of(leadership, timeout_ms=TIMEOUT_MS):
                 if group != self._group:
                     other = await self._queues.existing(group, leadership, timeout_ms=TIMEOUT_MS)
@@ -125,7 +126,7 @@ class FinishedDeletion:
                 oldest[queue] = oldest_offset(queue.core)
         replica = self._leadership.replica
         offset = min([offset, replica.last_stable_offset, *oldest.values()])
-        if offset > replica.log.log_start_offset:
+        if offset > replica.start_offset:
             self._leadership.delete_records(offset)
             self._on_deleted(replica.topic_id_partition)
         slowest = min(oldest, key=oldest.__getitem__, default=None)
@@ -142,9 +143,9 @@ class FinishedDeletion:
             finished_count = own.core.end_offset - offset - own.core.describe().depth
         else:
             finished_count = (self._stored_offset or 0) - offset
-        record_count = replica.log.log_end_offset - replica.log.log_start_offset
-        size_bytes = replica.log.size_bytes * finished_count // max(1, record_count)
-        if size_bytes < PINNED_SIZE_BYTES_MIN or offset > max(self._due_offset, replica.log.log_start_offset):
+        record_count = replica.log.log_end_offset - replica.start_offset
+        size_bytes = total_size_bytes(replica) * finished_count // max(1, record_count)
+        if size_bytes < PINNED_SIZE_BYTES_MIN or offset > max(self._due_offset, replica.start_offset):
             self._set_pin(None)
             return
         group = queue.name.group

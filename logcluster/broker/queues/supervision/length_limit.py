@@ -13,7 +13,14 @@ from typing import Final
 
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.broker.queues.reading import READ_SIZE_BYTES_MAX, CommittedRead, read_log, read_tail
+from logcluster.broker.queues.reading import (
+    READ_SIZE_BYTES_MAX,
+    STORE_ERRORS,
+    CommittedRead,
+    read_log,
+    read_tail,
+    retry_pause_ms,
+)
 from logcluster.broker.queues.supervision.admission import Measured
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.length_limits import Length, LengthLimits, RecordSizes
@@ -30,7 +37,6 @@ ENDED_PER_TURN_MAX: Final = 1_000
 ARCHIVING_COUNT_MAX: Final = 50_000
 """No more records end while so many wait to be dead-lettered."""
 AT_ONCE_SIZE_BYTES_MAX: Final = 128 * KIB
-RETRY_PAUSE_MS: Final = 100
 SETTLE_PAUSE_MS: Final = 2
 
 
@@ -56,6 +62,7 @@ class LengthLimit:
         self._applied_offset = -1
         self._timer: asyncio.TimerHandle | None = None
         self.is_holding_back = drops_head
+        self.failure: LogClusterError | None = None
 
     @property
     def _core(self) -> QueuePartitionState | None:
@@ -138,12 +145,19 @@ class LengthLimit:
         return not ready_count or (self._limits.size_bytes_max is None and not self._limits.is_exceeded(ready_count, 0))
 
     async def settle(self) -> None:
-        """Wait until the limit has been applied to all committed records. Cancellation: atomic."""
+        """Wait until the limit has been applied to all committed records.
+
+        Raises:
+            RemoteStorageUnavailable, RemoteDataDamaged: the backlog cannot be measured.
+        Cancellation: atomic.
+        """
         end_offset = self._replica.last_stable_offset
         while self._drops_head and self._core is not None:
             self.on_change()
             if not self.is_holding_back and (self._applied_offset >= end_offset or self._is_within(end_offset)):
                 return
+            if isinstance(self.failure, STORE_ERRORS):
+                raise self.failure
             await self._environment.clock.sleep_ms(SETTLE_PAUSE_MS)
 
     def _is_within(self, end_offset: int) -> bool:
@@ -159,7 +173,7 @@ class LengthLimit:
         start_offset = core.waiting.start_offset
         sizes = self._sizes = self._sizes if self._sizes is not None else RecordSizes(start_offset)
         core.waiting.forget_finished(sizes)
-        sizes.add((), (), self._replica.log.log_start_offset)
+        sizes.add((), (), self._replica.start_offset)
         if not self._is_reading and sizes.end_offset < self._replica.last_stable_offset:
             try:
                 read = read_tail(self._replica, sizes.end_offset, AT_ONCE_SIZE_BYTES_MAX)
@@ -204,14 +218,16 @@ class LengthLimit:
                     if self._missing:
                         await self._read_missing(sizes)
                     else:
-                        sizes.add((), (), replica.log.log_start_offset)
+                        sizes.add((), (), replica.start_offset)
                         read = await read_log(replica, sizes.end_offset, READ_SIZE_BYTES_MAX, disk)
                         sizes.add(*await disk.run(partial(self._sizes_in, read)), read.next_offset)
-                except LogClusterError:
-                    await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)  # the queue's reader reports the stall
+                    self.failure = None
+                except LogClusterError as error:
+                    self.failure = error.with_traceback(None)
+                    await self._environment.clock.sleep_ms(retry_pause_ms(error))
                 self.on_change()
         finally:
-            self._is_reading = False
+            self._is_reading, self.failure = False, None
 
     async def _read_missing(self, sizes: RecordSizes) -> None:
         """Measure tracked records that lie before the start offset: those of a former leader, and requeued ones."""

@@ -47,7 +47,7 @@ class Supervisor:
         self.leadership = leadership
         self.config = config = replica.config
         self.deletion: FinishedDeletion | None = None
-        self.must_load = replica.log.log_start_offset < replica.log.log_end_offset
+        self.must_load = replica.start_offset < replica.log.log_end_offset
         self._host = host
         self._queue: QueuePartitionDriver | None = None
         self._finished_offset = 0
@@ -115,7 +115,7 @@ class Supervisor:
     def _measure(self) -> Measured:
         limit = None if self._queue is None else self._queue.limit
         measured = limit.measure() if isinstance(limit, LengthLimit) else None
-        offset = max(self._finished_offset, self.leadership.replica.log.log_start_offset)
+        offset = max(self._finished_offset, self.leadership.replica.start_offset)
         return measured or Measured(EMPTY, offset, is_exact=False)
 
     def look(self) -> bool:

@@ -137,7 +137,8 @@ class Dispatch:
                 hands = {holding: list(taken.counts)}
                 self._send(holding.subscriber, hands, taken, sequence=sequence, ready_count=stock.ready_count)
                 return
-            if stock.ready_count >= ready_count:  # otherwise some had expired, and there may be more behind them
+            # If the count fell, some had expired, and there may be more behind them.
+            if stock.ready_count >= ready_count and not stock.is_holding_back:
                 holding.subscriber.send(Event.KIND_RESULT, sequence=sequence)
                 return
 

@@ -366,7 +366,7 @@ class ServedQueue:
         ready_count = held_count = 0
         if self._leadership.is_over:
             raise NotLeaderOrFollower
-        if replica.log.log_start_offset < replica.log.log_end_offset:
+        if replica.start_offset < replica.log.log_end_offset:
             if operation.kind == Operation.KIND_PURGE:
                 ready_count = await queues.purge(replica.topic, partition)
             else:

@@ -125,6 +125,11 @@ class Stock:
         """Whether `take` may find a record now."""
         return self._driver.share(1) > 0
 
+    @property
+    def is_holding_back(self) -> bool:
+        """Whether ready records cannot be taken yet."""
+        return self._driver.is_holding_back
+
     async def find_next(self) -> None:
         """Wait until a record is ready, or all that are committed now have been read."""
         driver, reader = self._driver, self._driver.reader
@@ -133,10 +138,10 @@ class Stock:
             await driver.limit.settle()
         reader.require_scan()
         while not self.has_ready:
-            if reader.failure is not None:
-                raise reader.failure
-            is_limited = driver.limit is not None and driver.limit.is_holding_back
-            if not (is_limited or self.core.is_starting or (reader.is_reading and self.core.read_offset < end_offset)):
+            if (failure := reader.failure or reader.store_failure) is not None:
+                raise failure
+            is_reading = reader.is_reading and self.core.read_offset < end_offset
+            if not (driver.is_holding_back or self.core.is_starting or is_reading):
                 return
             await self._user.wait()
 
@@ -166,13 +171,14 @@ class Stock:
         core.relayed.reserve(offsets[-1], min(max(2 * window_count, RESERVED_AHEAD_MIN), RESERVED_AHEAD_MAX))
         core.relayed.pass_held(self._environment.clock.monotonic_ms())
         try:
-            portions = await driver.bodies(self._session_id, acquired)
+            portions, left = await driver.bodies(self._session_id, acquired)
         except LogClusterError:
             await self.settle(counts, GIVE_BACK)
             raise
+        await self.settle({offset: counts[offset] for offset in left}, GIVE_BACK)
         if not self.core.relayed.is_reserved(offsets[-1]):
             await self.until(lambda: self.core.relayed.is_reserved(offsets[-1]))
-        if sum([len(portion.offsets) for portion in portions]) < len(offsets):  # some were deleted from the log
+        if sum([len(portion.offsets) for portion in portions]) < len(offsets):  # some were deleted or given back
             counts = {offset: counts[offset] for portion in portions for offset in portion.offsets}
         return await self._limit_size(Taken(counts, portions))
 
