@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 from logcluster.broker.metadata.move_watch import MoveStatus, MoveWatch
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replica_manager import ReplicaManager
+from logcluster.broker.replication.sizes import total_size_bytes
 from logcluster.broker.requests.metadata import LogDirectory
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
@@ -68,8 +70,11 @@ class HostedReplicas:
 
         Raises:
             NotLeaderOrFollower, OffsetOutOfRange: it is not led here; the offset is beyond the high watermark.
+            Disconnected, RequestTimedOut: the partition is tiered, and the controller has not confirmed the new start.
         """
-        return self._manager.delete_records(topic, partition, before_offset)
+        start_offset = self._manager.delete_records(topic, partition, before_offset)
+        await self._manager.hosted.partition(topic, partition).require_leader().when_start_committed()
+        return start_offset
 
     def _status(self, partition: Partition) -> pb.ReplicaStatus:
         log = partition.log
@@ -79,13 +84,14 @@ class HostedReplicas:
             topic_id=partition.topic_id_partition.topic_id,
             is_leader=partition.leader is not None,
             leader_epoch=-1 if partition.leader_epoch is None else partition.leader_epoch,
-            log_start_offset=log.log_start_offset,
+            log_start_offset=partition.replica.start_offset,
             log_end_offset=log.log_end_offset,
             flushed_offset=log.flushed_offset,
             high_watermark=partition.high_watermark,
             size_bytes=log.size_bytes,
             state="online" if log.failure is None else "failed",
             producer_count=len(partition.producers),
+            remote=_remote_status(partition.replica) if partition.replica.is_tiered else None,
         )
         leader = partition.leader
         if leader is not None:
@@ -100,6 +106,19 @@ class HostedReplicas:
                 for remote in leader.remotes.values()
             )
         return status
+
+
+def _remote_status(replica: Replica) -> pb.RemoteLogStatus:
+    remote, start_offset = replica.remote, replica.start_offset
+    status = pb.RemoteLogStatus(
+        local_start_offset=max(start_offset, replica.log.log_start_offset),
+        end_offset=max(start_offset, remote.end_offset),
+        total_size_bytes=total_size_bytes(replica),
+    )
+    if start_offset < remote.end_offset:
+        status.size_bytes, status.segment_count = remote.size_bytes, remote.segment_count
+        status.manifest = remote.manifest
+    return status
 
 
 def _ongoing(status: MoveStatus) -> pb.OngoingReassignment:

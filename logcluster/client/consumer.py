@@ -475,6 +475,11 @@ class Consumer(Generic[Value_co, Key_co]):
         self._deliveries.settle()
         return self._state(partition).position
 
+    @property
+    def last_error(self) -> LogClusterError | None:
+        """The error that currently prevents reading a partition, or `None`. The consumer retries."""
+        return None if self._fetcher is None else self._fetcher.stalls.last_error
+
     def lag(self) -> dict[TopicPartition, int]:
         """Return the number of unread records for each partition, as of the latest fetch responses."""
         if is_handler_thread(loop := self._context.origin.loop):

@@ -140,7 +140,7 @@ class BrokerSampler:
         def add(one: ReplicaFacts) -> int:
             if one.state == "online":
                 logs[TopicPartition(one.topic, one.partition)] = LogState(
-                    one.topic_id, broker_id, one.log_start_offset, one.log_end_offset, one.size_bytes, at_ms
+                    one.topic_id, broker_id, one.log_start_offset, one.log_end_offset, one.total_size_bytes, at_ms
                 )
             return one.size_bytes
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from logcluster.client.consumer import Consumer as _Consumer
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, Key_co, PartitionKey, Points, Value_co
+from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.sync.reading import BlockingReader
 
@@ -127,6 +128,11 @@ class BlockingConsumer(BlockingReader[Value_co, Key_co], of=_Consumer):
             InvalidRequest: The consumer does not read the partition.
         """
         return self._call(lambda: self._target.position(partition))
+
+    @property
+    def last_error(self) -> LogClusterError | None:
+        """The error that currently prevents reading a partition, or `None`. The consumer retries."""
+        return self._target.last_error
 
     def lag(self) -> dict[TopicPartition, int]:
         """Return the number of unread records for each partition, as of the latest fetch responses."""

@@ -19,6 +19,9 @@ _LIKE: Final[dict[type[LogClusterError], int]] = {
     # Clients take "broker not available" for final.
     errors.BrokerNotAvailable: errors.Disconnected.code,
     errors.CorruptLog: errors.StorageFailure.code,
+    # Consumers keep their position after both. They retry the first silently, and report the second.
+    errors.RemoteStorageUnavailable: errors.StorageFailure.code,
+    errors.RemoteDataDamaged: errors.CorruptMessage.code,
     errors.DiskFull: errors.NotEnoughReplicas.code,
     errors.TopicBeingRestored: errors.LeaderNotAvailable.code,
     errors.NotFound: errors.InvalidRequest.code,

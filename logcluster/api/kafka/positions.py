@@ -16,16 +16,14 @@ LIST_OFFSETS: Final = MessageApi("ListOffsets", (1, 11))
 OFFSET_FOR_LEADER_EPOCH: Final = MessageApi("OffsetForLeaderEpoch", (2, 4))
 READ_COMMITTED: Final = 1
 UNKNOWN: Final = -1
-EARLIEST_LOCAL: Final = -4
-"""There is no other storage than the local one."""
 _POSITIONS: Final = {
     -1: Position.LATEST,
     -2: Position.EARLIEST,
     -3: Position.MAX_TIMESTAMP,
-    EARLIEST_LOCAL: Position.EARLIEST,
+    -4: Position.EARLIEST_LOCAL,
+    -5: Position.LATEST_TIERED,
+    -6: Position.EARLIEST_PENDING_UPLOAD,
 }
-IN_OTHER_STORAGE: Final = (-5, -6)
-"""The last offset that is there, and the first that is still to go there."""
 PARTITION_COST: Final = 40
 """Of one that is looked up without the disk, in the unit of `LoopBudget`."""
 
@@ -54,8 +52,6 @@ class PositionRequests:
         part = response.ListOffsetsTopicResponse.ListOffsetsPartitionResponse
 
         async def find(topic: str, asked: Any) -> Any:
-            if asked.timestamp in IN_OTHER_STORAGE:
-                return part(partition_index=asked.partition_index)
             found = await self._offsets.find(
                 request.caller,
                 _Named(topic, asked.partition_index),

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
-from logcluster.cli.admin import topic_empty
+from logcluster.cli.admin import topic_empty, topic_tiering
 from logcluster.cli.admin.absence import note_hidden
 from logcluster.cli.admin.moves import ThrottleOption, WaitOption, change_replication_factor, throttle_rate
 from logcluster.cli.admin.topic_schedules import count_scheduled
@@ -110,11 +110,14 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         is_led = all(partition.leader_id is not None for partition in facts.partitions)
         starts = await client.admin.list_offsets(name, "earliest") if is_led else None
         ends = await client.admin.list_offsets(name, "latest") if is_led else None
+        remotes = await topic_tiering.remote_rows(client, facts)
     rows = []
     for index, partition in enumerate(facts.partitions):
         row = partition_row(name, partition)
         row["log_start_offset"] = starts[index] if starts else None
         row["high_watermark"] = ends[index] if ends else None
+        if remotes:
+            row |= remotes[index]
         rows.append(row)
     entries = config_rows(config)
     if settings.is_json:
@@ -128,6 +131,9 @@ async def describe(settings: Settings, name: NameArgument) -> None:
     columns = ["partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "log_start_offset"]
     print_table([*columns, "high_watermark", "state", *move_columns(rows)], rows)
     echo()
+    if remotes:
+        topic_tiering.print_remote(rows)
+        echo()
     print_table(["key", "value", "is_default"], entries)
 
 

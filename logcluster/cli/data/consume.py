@@ -22,7 +22,7 @@ from logcluster.cli.failures import is_closed_pipe
 from logcluster.cli.output import note
 from logcluster.cli.positions import Position, PositionKind
 from logcluster.client.admin.reset_command import reset_command
-from logcluster.model.errors import LogClusterError, OffsetOutOfRange, TopicBeingRestored
+from logcluster.model.errors import LogClusterError, OffsetOutOfRange, RemoteStorageUnavailable, TopicBeingRestored
 from logcluster.model.ids import TopicPartition
 from logcluster.overview.group_names import count_text
 
@@ -73,6 +73,7 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
         OffsetOutOfRange: The start offset does not exist, or the end offset is probably a timestamp.
         CommandFailed: There is an end, and no record arrived within an explicit `--timeout`.
         TopicBeingRestored: The same, and an unfinished restore is the reason.
+        RemoteStorageUnavailable: The same, and the object store is the reason.
     """
     async with open_client(settings) as client:
         for topic in options.topics:
@@ -285,6 +286,8 @@ async def _copy(
         if batch:
             last_ms = clock.monotonic_ms()
         elif silence_ms_max is not None and clock.monotonic_ms() - last_ms >= silence_ms_max:
+            if isinstance(error := consumer.last_error, RemoteStorageUnavailable):
+                raise error
             raise CommandFailed(
                 f"no record arrived for {silence_ms_max / 1000:g} s; records printed: {count}",
                 exit_code=ExitCode.TIMEOUT,

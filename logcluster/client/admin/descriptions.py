@@ -76,6 +76,24 @@ class QuorumFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteLogFacts:
+    """The part of a tiered partition that is in the object store. It starts at `ReplicaFacts.log_start_offset`."""
+
+    local_start_offset: int
+    """The first offset on the replica's disk. Earlier records are read from the store."""
+    end_offset: int
+    """The offset after the last record in the store, or the log start offset if there is none."""
+    size_bytes: int
+    """The size of the records in the store."""
+    segment_count: int
+    """The number of segments in the store."""
+    total_size_bytes: int
+    """The size of the partition in the store and on the replica's disk, counting each record once."""
+    manifest: str
+    """The name of the object that lists the segments. Every upload replaces it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaFacts:
     """One replica of a partition on one broker."""
 
@@ -100,13 +118,20 @@ class ReplicaFacts:
     high_watermark: int
     """All records before this offset are committed."""
     size_bytes: int
-    """The size of the log."""
+    """The size of the log on the replica's disk."""
     state: str
     """One of `"online"`, `"offline"` (corrupt data) and `"failed"` (disk failure)."""
     producer_count: int
     """The number of producer ids for which the replica keeps state."""
     followers: tuple[tuple[int, int, int, bool], ...]
     """On the leader, `(broker id, log end offset, lag in milliseconds, is in sync)` for each follower."""
+    remote: RemoteLogFacts | None = None
+    """`None` if the topic is not tiered and the object store holds no records of the partition."""
+
+    @property
+    def total_size_bytes(self) -> int:
+        """The size of the partition, including the records that are only in the object store."""
+        return self.size_bytes if self.remote is None else self.remote.total_size_bytes
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -215,4 +240,16 @@ def replica_facts(broker_id: int, replica: admin_pb2.ReplicaStatus) -> ReplicaFa
             (follower.broker_id, follower.log_end_offset, follower.lag_ms, follower.in_sync)
             for follower in replica.followers
         ),
+        remote=_remote_log_facts(replica.remote) if replica.HasField("remote") else None,
+    )
+
+
+def _remote_log_facts(remote: admin_pb2.RemoteLogStatus) -> RemoteLogFacts:
+    return RemoteLogFacts(
+        local_start_offset=remote.local_start_offset,
+        end_offset=remote.end_offset,
+        size_bytes=remote.size_bytes,
+        segment_count=remote.segment_count,
+        total_size_bytes=remote.total_size_bytes,
+        manifest=remote.manifest,
     )

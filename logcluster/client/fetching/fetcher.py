@@ -34,6 +34,7 @@ from logcluster.model.errors import (
     LeaderNotAvailable,
     LogClusterError,
     OffsetOutOfRange,
+    RemoteStorageUnavailable,
     RequestError,
     UnknownServerError,
     UnknownTopicId,
@@ -340,8 +341,9 @@ class Fetcher:
 
     def _note_recoveries(self, response: FetchAnswer) -> None:
         self.stalls.keep_only(self._subscription.__contains__)
-        for answer, _ in response.partitions:
-            if not answer.error.code:
+        for answer, batches in response.partitions:
+            # An empty answer below the end proves nothing: the broker may still be waiting for the object store.
+            if not answer.error.code and (batches or answer.next_offset >= answer.last_stable_offset):
                 self.stalls.succeeded(TopicPartition(answer.topic, answer.partition))
 
     def _ended_fetch(self, fetch: _Fetch) -> None:
@@ -428,7 +430,10 @@ class Fetcher:
             # A new leader may not know the topic, or the end of its log, for a moment.
             state.refused_since_ms = now_ms if state.refused_since_ms is None else state.refused_since_ms
             is_retried = now_ms - state.refused_since_ms < self._context.options.topic_wait_ms
-        if is_retried:
+        if isinstance(error, RemoteStorageUnavailable):  # neither a quick retry nor new metadata helps
+            state.not_before_ms = now_ms + RETRY_MS
+            self.stalls.failed(state.name, error)
+        elif is_retried:
             if error.refresh_metadata:
                 probe("client.fetch.metadata_refreshed")
             self._metadata.request_refresh()

@@ -49,6 +49,8 @@ def replica(number: int, broker_id: int = 1, *, is_leader: bool = True, topic_id
         ("retention.ms", "1 day 12 hours", str(DAY * 3 // 2)),
         ("retention.ms", "2 Minutes 5 milliseconds", "120005"),
         ("retention.ms", "no limit", "-1"),
+        ("local.retention.ms", "no limit", "-1"),
+        ("local.retention.bytes", "same as retention.bytes", "-2"),
         ("max.compaction.lag.ms", "No limit", str(2**63 - 1)),
         ("retention.bytes", "1.5 GiB", str(3 * 2**29)),
         ("unclean.leader.election.enable", "TRUE", "true"),
@@ -200,3 +202,30 @@ def test_the_search_for_schedules_reaches_every_topic_within_its_budget() -> Non
     pages = [topics_to_scan(topics, text="", after=after) for after in ("", "b", "c", "d")]
     assert pages == [(["a", "b"], 0, 5), (["c"], 2, 5), (["d"], 3, 5), (["e"], 4, 5)]
     assert topics_to_scan(topics, text="E", after="") == (["e"], 0, 1)
+
+
+TIERED = {"remote.storage.enable": "true"}
+
+
+@pytest.mark.parametrize(
+    ("present", "key", "value", "said"),
+    [
+        ({}, "remote.storage.enable", "true", "are uploaded to the object store"),
+        ({"local.retention.ms": "60000"}, "remote.storage.enable", "true", "older than 1 minute leave the brokers"),
+        (TIERED, "remote.storage.enable", "false", "stay readable until retention"),
+        (TIERED, "remote.log.copy.disable", "true", "Uploads pause"),
+        (TIERED, "local.retention.bytes", "1048576", "exceeds 1"),
+        ({}, "local.retention.ms", "60000", None),
+        (TIERED, "retention.ms", "60000", None),
+    ],
+)
+def test_tiering_settings_explain_where_records_go(
+    present: dict[str, str], key: str, value: str, said: str | None
+) -> None:
+    effects = effects_of(topic(), DEFAULTS | present, key, value)
+    assert not effects.risks if said is None else said in " ".join(effects.risks)
+    assert bool(effects.deletions) == (key == "retention.ms")
+
+
+def test_the_default_of_local_retention_is_shown_in_words() -> None:
+    assert editable_value("local.retention.ms", "-2") == "same as retention.ms"

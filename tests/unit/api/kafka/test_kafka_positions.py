@@ -13,6 +13,12 @@ from logcluster.broker.requests.offsets import FoundOffset, OffsetRequests, Posi
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import FencedLeaderEpoch, NotLeaderOrFollower
 
+TIERED = {
+    Position.EARLIEST_LOCAL: FoundOffset(1),
+    Position.LATEST_TIERED: FoundOffset(2),
+    Position.EARLIEST_PENDING_UPLOAD: FoundOffset(),
+}
+
 
 class Offsets:
     """A log with three offsets of epoch 4; partition 9 is led elsewhere."""
@@ -26,6 +32,8 @@ class Offsets:
             raise NotLeaderOrFollower
         if wanted is Position.EARLIEST:
             return FoundOffset(0, None, 4)
+        if wanted in TIERED:
+            return TIERED[wanted]
         if wanted is Position.LATEST:
             return FoundOffset(3, None, 4)
         return FoundOffset(2, 77, 4) if wanted is Position.MAX_TIMESTAMP or wanted <= 77 else FoundOffset()
@@ -56,9 +64,9 @@ async def test_every_version_finds_ends_and_times(version: int) -> None:
     ]
 
 
-async def test_the_newest_record_is_found_and_nothing_in_other_storage() -> None:
+async def test_the_newest_record_is_found_and_the_positions_of_tiered_storage() -> None:
     asked = [(0, -3), (0, -4), (0, -5), (0, -6), (0, -7)]
-    found = [(0, 0, 2, 77), (0, 0, 0, -1), (0, 0, -1, -1), (0, 0, -1, -1), (0, 35, -1, -1)]
+    found = [(0, 0, 2, 77), (0, 0, 1, -1), (0, 0, 2, -1), (0, 0, -1, -1), (0, 35, -1, -1)]
     assert await positions(11, *asked) == found
 
 

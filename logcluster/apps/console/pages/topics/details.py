@@ -40,7 +40,7 @@ async def overview(ctx: Context, topic: str) -> Response:
             "state": lambda row: STATES.index(shown_state(row.facts, unreachable_ids)),
             "leader": lambda row: row.facts.leader_id,
             "records": lambda row: row.record_count,
-            "size": lambda row: None if row.log is None else row.log.size_bytes,
+            "size": lambda row: None if row.log is None else row.log.total_size_bytes,
         },
         default_sort="partition",
     )

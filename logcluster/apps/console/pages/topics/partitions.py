@@ -42,6 +42,8 @@ class Contents:
     """Counting each record once."""
     disk_bytes: int | None
     """Of all replicas that reported."""
+    remote_bytes: int | None
+    """In the object store; None if the topic does not use it."""
     unknown_count: int
 
     def count_before(self, offsets: Sequence[int]) -> int | None:
@@ -55,7 +57,7 @@ class Contents:
         """By how much the partitions exceed a size in total, or None if some partition is unknown."""
         if self.unknown_count:
             return None
-        return sum(max(0, row.log.size_bytes - limit_bytes) for row in self.rows if row.log is not None)
+        return sum(max(0, row.log.total_size_bytes - limit_bytes) for row in self.rows if row.log is not None)
 
 
 def contents_of(topic: TopicFacts, replicas: Iterable[ReplicaFacts]) -> Contents:
@@ -67,11 +69,13 @@ def contents_of(topic: TopicFacts, replicas: Iterable[ReplicaFacts]) -> Contents
         for facts in topic.partitions
     )
     logs = [row.log for row in rows if row.log is not None]
+    remotes = [log.remote for log in logs if log.remote is not None]
     return Contents(
         rows=rows,
         record_count=sum(row.record_count or 0 for row in rows) if logs else None,
-        size_bytes=sum(log.size_bytes for log in logs) if logs else None,
+        size_bytes=sum(log.total_size_bytes for log in logs) if logs else None,
         disk_bytes=sum(replica.size_bytes for replica in own) if logs else None,
+        remote_bytes=sum(remote.size_bytes for remote in remotes) if remotes else None,
         unknown_count=len(rows) - len(logs),
     )
 

@@ -45,7 +45,7 @@ def effects_of(topic: TopicFacts, values: Mapping[str, str], key: str, value: st
         age_limit_ms=age_ms,
         size_limit_bytes=size_bytes,
         deletions=(*deletions, *_compaction(before, after), *_queue_deletions(before, after)),
-        risks=(*_durability(before, after, topic), *_refusals(before, after, topic)),
+        risks=(*_durability(before, after, topic), *_refusals(before, after, topic), *_tiering(before, after)),
     )
 
 
@@ -129,3 +129,36 @@ def _refusals(before: TopicConfig, after: TopicConfig, topic: TopicFacts) -> Ite
         yield "Producers get an error while the queue is at its limit."
     if after.restore_id and not before.restore_id:
         yield "Clients can neither read nor write the topic until this setting is reset."
+
+
+def _uploads(config: TopicConfig) -> bool:
+    return config.remote_storage_enable and not config.remote_log_copy_disable
+
+
+def _local_limits(config: TopicConfig) -> tuple[int | None, int | None]:
+    """The age and the size beyond which records are kept only in the object store."""
+    if not config.remote_storage_enable:
+        return None, None
+    return (
+        _if_tighter(config.retention_ms, config.local_retention_ms),
+        _if_tighter(config.retention_bytes, config.local_retention_bytes),
+    )
+
+
+def _tiering(before: TopicConfig, after: TopicConfig) -> Iterator[str]:
+    if _uploads(after) and not before.remote_storage_enable:
+        yield "Closed segments, including the existing ones, are uploaded to the object store."
+    elif before.remote_storage_enable and not after.remote_storage_enable:
+        yield (
+            "Nothing more is uploaded, and local retention ends, so the brokers' disks must hold all further records. "
+            "Records in the object store stay readable until retention deletes them."
+        )
+    elif _uploads(before) and not _uploads(after):
+        yield "Uploads pause. New records stay on the brokers' disks beyond local retention, and can fill them."
+    age_ms, size_bytes = map(_if_tighter, _local_limits(before), _local_limits(after))
+    if age_ms is not None:
+        yield f"Uploaded records older than {duration_text(age_ms)} leave the brokers' disks."
+    if size_bytes is not None:
+        yield f"Uploaded records leave the brokers' disks when a partition exceeds {format_size(size_bytes)} there."
+    if age_ms is not None or size_bytes is not None:
+        yield "They stay readable, but reading them is slower, and waits while the object store is unavailable."

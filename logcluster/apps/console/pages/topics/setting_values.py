@@ -37,7 +37,14 @@ def human_value(key: str, value: str) -> str | None:
     number = int(value)
     if number in (-1, INT64_MAX):
         return NO_LIMIT
+    if number < 0:
+        return _inherited_text(key)
     return duration_text(number) if key.endswith(".ms") else format_size(number)
+
+
+def _inherited_text(key: str) -> str | None:
+    """The meaning of -2 for a setting that then follows another one."""
+    return f"same as {key.removeprefix('local.')}" if key.startswith("local.retention.") else None
 
 
 def editable_value(key: str, value: str) -> str:
@@ -82,7 +89,9 @@ def parse_setting(key: str, text: str) -> str:
 def _with_unit(key: str, text: str) -> int:
     word = text.lower()
     if word == NO_LIMIT:
-        return -1 if key.startswith(("retention.", "queue.")) else INT64_MAX
+        return -1 if key.startswith(("retention.", "local.retention.", "queue.")) else INT64_MAX
+    if word == _inherited_text(key):
+        return -2
     number = None
     if len(word) <= _NUMBER_LENGTH_MAX and key.endswith(".ms"):
         word = re.sub(r"(?<=\d),(?=\d{3}\b)", "", word)
