@@ -14,6 +14,7 @@ from logcluster.apps.backup.archive import Archive, CompactSet
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.manifest import CHUNK_SIZE_BYTES, ChunkList, StoredPartition
 from logcluster.apps.backup.progress import Meter
+from logcluster.apps.backup.tiered import TieredPartition, TierStore
 from logcluster.apps.backup.writing import ChunkWriter, FileWriter
 from logcluster.client.connections import Stubs, call
 from logcluster.model.errors import (
@@ -53,6 +54,7 @@ class PartitionCopy:
     """
 
     leader: PartitionLeader
+    tier_store: TierStore
     start_offset: int
     end_offset: int
     earlier: StoredPartition | None = None
@@ -101,7 +103,13 @@ class PartitionCopy:
             end = answer.epoch_end
             return bool(end.leader_epoch == earlier.last_epoch and end.end_offset >= earlier.end_offset)
 
-        return earlier.last_epoch >= 0 and await leader.ask(send)
+        if earlier.last_epoch < 0:
+            return False
+        if await leader.ask(send):
+            return True
+        # A leader forgets the epochs of the records that have left its disk.
+        last = await TieredPartition(self.tier_store, leader, self.end_offset).header_at(earlier.end_offset - 1)
+        return last is not None and (last.leader_epoch, last.next_offset) == (earlier.last_epoch, earlier.end_offset)
 
     async def run(self, files: FileWriter, meter: Meter) -> StoredPartition:
         """Copy what is new. `start_offset` moves if retention or a deletion removes records before they are copied."""
@@ -109,8 +117,12 @@ class PartitionCopy:
         offset, last_epoch = counted_offset, -1 if self.earlier is None else self.earlier.last_epoch
         chunks = ChunkWriter(files, None if self.earlier is None else self.earlier.data)
         parts: list[Buffer] = []
+        tiered = TieredPartition(self.tier_store, self.leader, self.end_offset)
         while offset < self.end_offset:
-            fetched = await self._fetch(offset, last_epoch)
+            stored = await tiered.read(offset)
+            fetched = (
+                await self._fetch(offset, last_epoch) if stored is None else self._check(stored, offset, last_epoch)
+            )
             if isinstance(fetched, int) or (fetched.has_gaps and self.earlier is not None):
                 if isinstance(fetched, int):
                     # What was copied must go too: the abort marker of its last records may have been deleted.
@@ -166,6 +178,9 @@ class PartitionCopy:
             raise error
         if not data:
             raise OffsetNotAvailable(f"offset {offset} is not committed; the high watermark is {answer.high_watermark}")
+        return self._check(data, offset, last_epoch)
+
+    def _check(self, data: Buffer, offset: int, last_epoch: int) -> Fetched:
         size_bytes, has_gaps = 0, False
         for position, header in iterate_headers(data):
             if header.base_offset >= self.end_offset:

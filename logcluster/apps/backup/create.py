@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from typing import Final
 
 from logcluster.apps.backup.archive import Archive, CompactSet
@@ -27,6 +27,7 @@ from logcluster.apps.backup.selection import topic_names
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
 from logcluster.apps.backup.state.definitions import save_definitions
 from logcluster.apps.backup.stores import Location, open_store
+from logcluster.apps.backup.tiered import TierStore
 from logcluster.apps.backup.writing import FileWriter
 from logcluster.client.client import Client
 from logcluster.model.errors import BackupDamaged, BackupRefused, BackupStoreFailed, LogClusterError
@@ -50,6 +51,8 @@ async def create_backup(
     on_progress: OnProgress | None = None,
 ) -> BackupFacts:
     """Back up a running cluster. Only the records that the location lacks are copied.
+
+    Tiered records are read straight from the cluster's object store, if this process can reach it.
 
     Args:
         client: An open client of the cluster.
@@ -126,8 +129,13 @@ class _Backup:
         self._stored: dict[tuple[str, int], StoredPartition] = {}
         self._warnings: list[str] = []
         self._definition_counts: dict[str, int] = {}
+        self._tier_store = TierStore(client, self._warnings.append)
 
     async def run(self, selected: tuple[str, ...] | None, earlier_ids: Sequence[str]) -> Manifest:
+        async with aclosing(self._tier_store):
+            return await self._run(selected, earlier_ids)
+
+    async def _run(self, selected: tuple[str, ...] | None, earlier_ids: Sequence[str]) -> Manifest:
         async with take_cut(self._client, self._write_section, topics=selected, timeout_ms=self._timeout_ms) as cut:
             topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
             routing = self._client.admin.routing
@@ -160,7 +168,8 @@ class _Backup:
             leader = PartitionLeader(self._context, topic.name, topic.topic_id, index, timeout_ms=self._timeout_ms)
             known = self._context.cache.leader(topic.name, index, topic_id=topic.topic_id)
             leader_epoch = -1 if known is None else known.leader_epoch
-            copies.append(PartitionCopy(leader, partition.start_offset, partition.end_offset, None, leader_epoch))
+            offsets = partition.start_offset, partition.end_offset
+            copies.append(PartitionCopy(leader, self._tier_store, *offsets, leader_epoch=leader_epoch))
         return copies
 
     async def _earlier_topics(self, cut: Cut, earlier_ids: Sequence[str]) -> list[StoredTopic]:
