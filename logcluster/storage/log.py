@@ -23,6 +23,7 @@ from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.header import TRANSACTIONAL_FLAG
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batch_scan import LogRead, whole_batches
 from logcluster.storage.checkpoints import PartitionMetadata
@@ -41,7 +42,6 @@ from logcluster.storage.recovery import LogRecovery, RecoveredLog, RecoveryConte
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
 from logcluster.storage.tail_cache import LogTail, TailCache
-from logcluster.storage.timestamp_search import TimestampOffset
 from logcluster.storage.transaction_lookup import TransactionLookup
 
 

@@ -17,12 +17,12 @@ from logcluster.model.errors import CorruptMessage, UnsupportedVersion
 from logcluster.record.batch import HEADER_SIZE_BYTES, BatchHeader, check_crc, decode_records, read_header
 from logcluster.record.control import ControlRecord
 from logcluster.record.steps import DecodedRecord
+from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
 from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
 from logcluster.storage.batch_scan import LogRead, misplacement, pass_sound, wrong_epoch
 from logcluster.storage.filesystem import File
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
-from logcluster.storage.timestamp_search import TimestampOffset, TimestampSearch
 
 _READ_AHEAD_BYTES = 8 * 1024
 """What is read beyond the wanted size, to get over the batches before the wanted one."""

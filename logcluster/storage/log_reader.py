@@ -16,6 +16,7 @@ from logcluster.model.errors import CorruptLog, LogClusterError, OffsetNotAvaila
 from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.storage.batch_scan import LogRead
 from logcluster.storage.log_health import OPEN_FILES_HINT, LogHealth
 from logcluster.storage.log_history import LogHistory
@@ -28,7 +29,6 @@ from logcluster.storage.log_read import (
 )
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import SegmentSet
-from logcluster.storage.timestamp_search import TimestampOffset
 
 Result = TypeVar("Result")
 _READ_ATTEMPTS = 3

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.errors import LogClusterError
 from logcluster.record.header import NewBatch
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.clock import Clock
 from logcluster.storage.batch_scan import LogRead
-from logcluster.storage.timestamp_search import TimestampOffset
 
 if TYPE_CHECKING:
     from logcluster.broker.replication.following import Following

@@ -15,11 +15,11 @@ from logcluster.broker.replication.replica import Replica
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.probes import probe
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.storage.batch_scan import LogRead
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_health import out_of_range
-from logcluster.storage.timestamp_search import TimestampOffset
 
 
 def remote_source(replica: Replica, offset: int) -> RemoteReads | None:

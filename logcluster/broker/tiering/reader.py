@@ -25,12 +25,12 @@ from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing, cou
 from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
 from logcluster.model.limits import MIB
 from logcluster.objects.remote_partition import RemotePartition
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.wakeups import resolve
 from logcluster.storage.batch_scan import LogRead, take_batches
-from logcluster.storage.timestamp_search import TimestampOffset
 
 Value = TypeVar("Value")
 BLOCKS_AHEAD: Final = 8

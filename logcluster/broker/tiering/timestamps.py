@@ -12,9 +12,9 @@ from logcluster.core.tiering.blocks import BlockEntry
 from logcluster.core.tiering.manifest import Extent, Listing
 from logcluster.objects.remote_partition import RemotePartition
 from logcluster.record.batch import decode_records, iterate_headers
+from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
 from logcluster.record.timestamps import NO_TIMESTAMP
 from logcluster.runtime.disk import DiskExecutor
-from logcluster.storage.timestamp_search import TimestampOffset, TimestampSearch
 
 
 class RemoteTimestamps:
