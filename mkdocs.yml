@@ -102,6 +102,7 @@ nav:
       - reference/permissions.md
       - reference/backup.md
       - reference/tiering.md
+      - reference/standby-kafka.md
       - reference/client.md
       - reference/typed-values.md
       - reference/worker.md
