@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, get_args
 
@@ -35,6 +36,8 @@ from logcluster.sim.log_capture import captured
 from logcluster.sim.operator import Operator
 from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.settings import draw_world_options
+from logcluster.sim.standby.drill import Drill
+from logcluster.sim.standby.story import Story
 from logcluster.sim.tiering.topics import with_tiered_topics
 from logcluster.sim.tiering.workload import SETTINGS as TIERING_SETTINGS, TieringWorkload
 from logcluster.sim.timeline import TimelineEntry
@@ -91,7 +94,9 @@ TOLERATED: Final = frozenset({"stale-list-offsets"})
 """A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
 
 Mode = Literal["promised", "beyond"]
-Part = Literal["transactions", "schedules", "queues", "kafka", "moves", "racks", "routing", "mqtt", "sqs", "tiering"]
+Part = Literal[
+    "transactions", "schedules", "queues", "kafka", "moves", "racks", "routing", "mqtt", "sqs", "tiering", "standby"
+]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
 """Of the workload, which some seeds have. The parts after Kafka occur only on request."""
 MOVES_BROKERS_MIN: Final = 4
@@ -114,6 +119,7 @@ class RunOptions:
         routing: publish and consume through exchanges and named queues.
         mqtt: MQTT devices publish and subscribe.
         sqs: SQS clients send and receive.
+        standby: run two clusters, one of which follows the other. Such a run has its own workload and phases.
         tiering: topics are tiered, and the object store has faults of its own.
     """
 
@@ -132,6 +138,7 @@ class RunOptions:
     routing: bool = False
     mqtt: bool = False
     sqs: bool = False
+    standby: bool = False
     tiering: bool = False
 
 
@@ -194,6 +201,8 @@ def run_seed(options: RunOptions) -> RunResult:
     Raises:
         KeyError: there is no such ablation.
     """
+    if _needs(options, "standby"):
+        return _run_standby(options)
     started_ns = perf_counter_ns()
     if _needs(options, "moves"):
         options = replace(options, brokers=max(options.brokers, MOVES_BROKERS_MIN))
@@ -213,7 +222,7 @@ def run_seed(options: RunOptions) -> RunResult:
     outsiders = [part for part in (mqtt, sqs) if part is not None]
     names = [name for part in outsiders for name in part.clients()]
     injector = Injector(world, plan, allowed, lambda: workload.clients() + names, world.stream("faults"))
-    invariants = Invariants(world, on_finding=lambda finding: _stop(parts, finding))
+    invariants = Invariants(world, on_finding=lambda finding: _stop(world, parts.findings, finding))
     routing = RoutingWorkload(world, workload.ledger, plan) if _needs(options, "routing") else None
     parts = _Parts(world, plan, workload, recorder, injector, invariants, routing, mqtt, sqs)
     world.observers.append(invariants)
@@ -232,7 +241,8 @@ def run_seed(options: RunOptions) -> RunResult:
             stack.enter_context(part.lowered())
         stack.enter_context(invariants.counting())
         stack.enter_context(workload.listening())
-        _drive(parts, options)
+        if _drive(world, lambda: _phases(parts, options.mode), parts.findings):
+            _judge(parts, options)
     return RunResult(
         seed=options.seed,
         findings=tuple(parts.findings[:FINDINGS_MAX]),
@@ -242,11 +252,38 @@ def run_seed(options: RunOptions) -> RunResult:
         event_count=world.loop.event_count,
         probes=hits,
         plan=plan,
-        derived=_derived(world_options, workload_options)
+        derived=_derived(world_options, f"workload {workload_options.to_dict()}")
         + tuple(line for part in filter(None, (*outsiders, parts.tiering)) for line in part.derived),
         timeline=tuple(world.timeline.entries),
         statistics={**workload.statistics, **injector.statistics()},
         history=tuple(recorder.events),
+        log=tuple(log.lines),
+    )
+
+
+def _run_standby(options: RunOptions) -> RunResult:
+    """Run the phases of `standby.drill`."""
+    started_ns = perf_counter_ns()
+    findings: list[Finding] = []
+    world_options, story = _draw_world(options), Story.draw(options.seed, options.duration_ms)
+    plan = options.plan or story.plan(lambda stream: _draw_plan(options, stream))
+    drill = Drill(options.seed, world_options, story, plan, lambda finding: _stop(world, findings, finding))
+    world: World = drill.world
+    ablated = contextlib.nullcontext() if options.ablation is None else ablations.apply(options.ablation)
+    with captured(world) as log, probes.counting() as hits, ablated, drill.hooked():
+        _drive(world, drill.run, findings)
+    return RunResult(
+        seed=options.seed,
+        findings=tuple(findings[:FINDINGS_MAX]),
+        trace_hash=world.loop.trace_hash(),
+        virtual_ms=world.now_ms,
+        wall_ms=(perf_counter_ns() - started_ns) // 1_000_000,
+        event_count=world.loop.event_count,
+        probes=hits,
+        plan=plan,
+        derived=_derived(world.options, str(story)),
+        timeline=tuple(world.timeline.entries),
+        statistics=drill.statistics(),
         log=tuple(log.lines),
     )
 
@@ -319,20 +356,19 @@ def _draw_kafka(options: RunOptions) -> KafkaOptions | None:
     return KafkaOptions.draw(rng) if is_drawn or _needs(options, "kafka") else None
 
 
-def _draw_plan(options: RunOptions) -> Plan:
+def _draw_plan(options: RunOptions, stream: str = "plan") -> Plan:
     """Draw from everything; with a safeguard off, from the faults in which it matters."""
-    rng = random.Random(f"{options.seed}/plan")
+    rng = random.Random(f"{options.seed}/{stream}")
     profile = None if options.ablation is None else ablations.ABLATIONS[options.ablation].profile
     if profile is not None and options.mode == "promised":
         return draw_profile_plan(profile, rng, brokers=options.brokers, duration_ms=options.duration_ms)
     return draw_plan(rng, brokers=options.brokers, duration_ms=options.duration_ms, mode=options.mode)
 
 
-def _drive(parts: _Parts, options: RunOptions) -> None:
-    """Run the world; what ends it early becomes a finding."""
-    world, findings = parts.world, parts.findings
+def _drive(world: World, phases: Callable[[], Coroutine[Any, Any, None]], findings: list[Finding]) -> bool:
+    """Run the world, and return whether it reached its end. What ends it early becomes a finding."""
     try:
-        world.run(lambda: _phases(parts, options.mode), time_ms_max=VIRTUAL_MS_MAX)
+        world.run(phases, time_ms_max=VIRTUAL_MS_MAX)
     except _Broken:
         pass
     except SimulationDeadlock as error:
@@ -342,7 +378,8 @@ def _drive(parts: _Parts, options: RunOptions) -> None:
     except SimulationError as error:
         findings.append(Finding("stuck", str(error), world.now_ms, "liveness"))
     else:
-        _judge(parts, options)
+        return True
+    return False
 
 
 async def _phases(parts: _Parts, mode: Mode) -> None:
@@ -452,11 +489,11 @@ def _judge(parts: _Parts, options: RunOptions) -> None:
         parts.findings.append(Finding(anomaly.name, detail, parts.world.now_ms, "history"))
 
 
-def _stop(parts: _Parts, finding: Finding) -> None:
+def _stop(world: World, findings: list[Finding], finding: Finding) -> None:
     """A run ends at the first broken invariant."""
-    parts.findings.append(finding)
-    parts.world.timeline.note("finding", name=finding.name, detail=finding.detail)
-    parts.world.loop.fail(_Broken(str(finding)))
+    findings.append(finding)
+    world.timeline.note("finding", name=finding.name, detail=finding.detail)
+    world.loop.fail(_Broken(str(finding)))
 
 
 def _note_unexpected(parts: _Parts) -> Any:
@@ -468,9 +505,8 @@ def _note_unexpected(parts: _Parts) -> Any:
     return unexpected
 
 
-def _derived(world: WorldOptions, workload: WorkloadOptions) -> tuple[str, ...]:
+def _derived(world: WorldOptions, *more: str) -> tuple[str, ...]:
     lines = [f"{key} = {value}" for key, value in sorted(world.settings.items())]
     lines.append(f"link delay {world.link_delay_ms} ms, disk latency {world.disk_latency_ms} ms")
     lines.append(f"nodes support feature levels up to {world.feature_level_max} until they restart")
-    lines.append(f"workload {workload.to_dict()}")
-    return tuple(lines)
+    return (*lines, *more)

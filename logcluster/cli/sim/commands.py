@@ -92,6 +92,9 @@ RoutingOption = Annotated[
 MqttOption = Annotated[bool | None, typer.Option("--mqtt", help="Include MQTT devices that publish and subscribe.")]
 TieringOption = Annotated[bool | None, typer.Option("--tiering", help="Use tiered topics and a failing object store.")]
 SqsOption = Annotated[bool | None, typer.Option("--sqs", help="Include SQS clients of standard and FIFO queues.")]
+StandbyOption = Annotated[
+    bool | None, typer.Option("--standby", help="Run a second cluster as a standby, promote it, and switch back.")
+]
 KeepGoingOption = Annotated[bool, typer.Option("--keep-going", help="Continue after a seed fails.")]
 
 
@@ -178,6 +181,7 @@ def run(  # noqa: PLR0913  (one per option)
     mqtt: MqttOption = None,
     sqs: SqsOption = None,
     tiering: TieringOption = None,
+    standby: StandbyOption = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
@@ -205,6 +209,7 @@ def run(  # noqa: PLR0913  (one per option)
         mqtt=mqtt,
         sqs=sqs,
         tiering=tiering,
+        standby=standby,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
         raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")
@@ -230,6 +235,11 @@ def run(  # noqa: PLR0913  (one per option)
 
 def _options(**given: object) -> dict[str, Any]:
     """Options of a run that were given; the others keep the defaults of `RunOptions`."""
+    if given.get("standby"):
+        others = [f"--{name}" for name in ("moves", "racks", "routing", "mqtt", "sqs", "tiering") if given.get(name)]
+        if others or given.get("mode") == "beyond":
+            conflict = others[0] if others else "--mode beyond"
+            raise typer.BadParameter(f"--standby has its own workload and cannot be combined with {conflict}")
     return {
         name: value.value if isinstance(value, StrEnum) else value for name, value in given.items() if value is not None
     }

@@ -34,6 +34,7 @@ OPTION_NAMES: Final = {
     "mqtt": "--mqtt",
     "sqs": "--sqs",
     "tiering": "--tiering",
+    "standby": "--standby",
 }
 
 

@@ -49,6 +49,7 @@ class Profile:
         faults_per_s: bounds of the fault rate. Each plan draws its own rate.
         in_order: fault sequences. Most plans contain one of them.
         transactions, schedules, queues, kafka, moves, racks, routing, mqtt, sqs, tiering: always include this workload.
+        standby: run a second cluster as a standby.
     """
 
     ingredients: Sequence[Ingredient]
@@ -63,6 +64,7 @@ class Profile:
     routing: bool = False
     mqtt: bool = False
     sqs: bool = False
+    standby: bool = False
     tiering: bool = False
 
     @property
@@ -389,6 +391,31 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             ],
             faults_per_s=(0.3, 0.9),
             sqs=True,
+        ),
+        "tiering": Profile(
+            [
+                Ingredient(_K.CRASH, 1, _LEADER, (20, 800)),
+                Ingredient(_K.PAUSE, 2, _LEADER, (800, 2_500)),
+                Ingredient(_K.ISOLATE, 2, _LEADER, (800, 2_500), {"clients": False}),
+                Ingredient(_K.SHUTDOWN, 2, _LEADER, (50, 500)),
+            ],
+            faults_per_s=(0.4, 1.2),
+            tiering=True,
+        ),
+        "tiering-transactions": Profile(
+            [Ingredient(_K.CRASH, 1, _LEADER, (20, 500))], faults_per_s=(0.2, 0.5), transactions=True, tiering=True
+        ),
+        "tiering-slow-disks": Profile(
+            [Ingredient(_K.SLOW_DISK, 1, ("all",), (2_000, 6_000))], faults_per_s=(0.4, 0.8), tiering=True
+        ),
+        "standby": Profile(
+            [
+                Ingredient(_K.DELAY, 2, ("random",), (300, 3_000)),
+                Ingredient(_K.CLIENTS_CUT, 2, ("random",), (100, 1_500)),
+                Ingredient(_K.QUICK_RESTART, 1, _LEADER),
+            ],
+            faults_per_s=(0.1, 0.4),
+            standby=True,
         ),
         "connections": Profile(
             [

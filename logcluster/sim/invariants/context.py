@@ -118,7 +118,7 @@ class Context:
         config = partition.replica.config if topic is None else TopicConfig.from_overrides(topic.config)
         if config.flush_mode != "sync":
             history.was_async = True
-        if config.is_compacted:
+        if config.is_compacted or config.standby_source:  # a copy has gaps where its source has deleted records
             history.is_compacted = True
 
     def adopt(self, watch: Watch, key: PartitionKey, partition: Partition) -> tuple[Copy, bool]:

@@ -16,6 +16,7 @@ from logcluster.model.errors import CorruptMessage
 from logcluster.node.transactions import Transactions as TransactionsComponent
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlType, read_marker
+from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN
 from logcluster.sim.invariants.context import Context, Seen, Watch
 from logcluster.sim.invariants.history import Copy
 from logcluster.sim.invariants.prepared import PreparedRecordCheck
@@ -50,6 +51,8 @@ class Transactions:
             return header.producer_epoch  # damage that nobody has read yet
         if marker is None:
             return header.producer_epoch
+        if marker.producer_id >= RESTORED_PRODUCER_ID_MIN:
+            return marker.next_epoch  # a promotion's markers do not tell the transactions of one epoch apart
         name = copy.history.name
         key = (marker.producer_id, marker.producer_epoch, marker.number)
         known = self._markers.setdefault(key, _Marker(marker.control_type, name))
@@ -92,7 +95,8 @@ class Transactions:
                 if (registration.leader_id, registration.leader_epoch) != (watch.node_id, partition.leader_epoch):
                     continue
                 for producer_id, transaction in partition.replica.producers.transactions.open.items():
-                    if key in known.get((producer_id, transaction.producer_epoch), ()):
+                    is_copied = producer_id >= RESTORED_PRODUCER_ID_MIN  # a follower or a promotion ends it
+                    if is_copied or key in known.get((producer_id, transaction.producer_epoch), ()):
                         continue
                     self._context.report(
                         "orphaned-transaction",
