@@ -20,6 +20,7 @@ ERROR_MS: Final = 1_000
 @dataclass(slots=True)
 class _Entry:
     size_bytes: int
+    is_needed: bool
     value: Any = None
     error: LogClusterError | None = None
     loaded_ms: int | None = None
@@ -30,7 +31,8 @@ class LoadingCache:
     """Values by key. Those that were used are evicted first, the least recently used one first.
 
     A load starts only if its value fits beside those that nobody has used yet. Otherwise, many readers would evict each
-    other's values before using them. One value is always admitted, whatever its size.
+    other's values before using them. One needed value is always admitted, whatever its size: the reader would
+    not get to the values that were prefetched for it without that one.
 
     Args:
         on_loaded: called when a load has ended.
@@ -57,7 +59,7 @@ class LoadingCache:
             self._remove(key)
             entry = None
         if entry is None:
-            self._start(key, size_bytes, load, unused_size_bytes_max=self._size_bytes_max)
+            self._start(key, size_bytes, load, is_needed=True)
             return None
         if entry.loaded_ms is None:
             return None
@@ -72,24 +74,26 @@ class LoadingCache:
     def prefetch(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]]) -> None:
         """Start loading a value that may be needed soon. Half of the budget is left for values that are needed now."""
         if key not in self._used and key not in self._unused:
-            self._start(key, size_bytes, load, unused_size_bytes_max=self._size_bytes_max // 2)
+            self._start(key, size_bytes, load, is_needed=False)
 
     def _is_outdated(self, entry: _Entry) -> bool:
         assert entry.loaded_ms is not None
         return self._clock.monotonic_ms() - entry.loaded_ms >= (ERROR_MS if entry.is_reported else UNUSED_MS)
 
-    def _start(
-        self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]], *, unused_size_bytes_max: int
-    ) -> None:
+    def _start(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]], *, is_needed: bool) -> None:
+        unused_size_bytes_max = self._size_bytes_max if is_needed else self._size_bytes_max // 2
         if self._unused_size_bytes + size_bytes > unused_size_bytes_max:
             for abandoned, entry in list(self._unused.items()):
                 if entry.loaded_ms is not None and self._is_outdated(entry):
                     self._remove(abandoned)
-        if self._scope.is_closed or (self._unused and self._unused_size_bytes + size_bytes > unused_size_bytes_max):
+        is_admitted = self._unused_size_bytes + size_bytes <= unused_size_bytes_max or (
+            is_needed and not any(entry.is_needed for entry in self._unused.values())
+        )
+        if self._scope.is_closed or not is_admitted:
             return
         while self._used and self.size_bytes + size_bytes > self._size_bytes_max:
             self._remove(next(iter(self._used)))
-        entry = self._unused[key] = _Entry(size_bytes)
+        entry = self._unused[key] = _Entry(size_bytes, is_needed)
         self.size_bytes += size_bytes
         self._unused_size_bytes += size_bytes
         self._scope.spawn(self._load(key, entry, load), name="load")

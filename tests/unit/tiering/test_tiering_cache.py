@@ -88,3 +88,10 @@ async def test_an_error_is_repeated_briefly_and_blocks_no_other_load(bench):
     assert bench.get("d") is None
     await bench.settle()
     assert (bench.get("d"), bench.get("x")) == ("D", "X")
+
+
+async def test_values_that_were_read_ahead_do_not_block_the_large_one_before_them(bench):
+    bench.prefetch("b")
+    bench.get("a", 35)
+    await bench.settle()
+    assert (bench.get("a", 35), bench.get("b")) == ("A", "B")
