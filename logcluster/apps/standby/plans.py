@@ -53,11 +53,13 @@ def plan_topics(
         if name in remaining and remaining[name].topic_id == link.standby_id
     }
     source_ids = {topic.topic_id.hex() for topic in topics}
-    for name, link in list(links.items()):
-        is_owned = remaining[name].standby_source == head.source_id
-        if is_owned and head.options.selects(name) and link.source_id not in source_ids:
+    source_names = {topic.name for topic in topics}
+    for name, one in list(remaining.items()):
+        # A demoted primary has no links yet, and a follower may have died before it could record one.
+        is_in_source = links[name].source_id in source_ids if name in links else name in source_names
+        if one.standby_source == head.source_id and head.options.selects(name) and not is_in_source:
             dropped[name] = remaining.pop(name).topic_id
-            del links[name]
+            links.pop(name, None)
     problems: dict[str, str] = {}
     for topic in topics:
         name = topic.name
