@@ -85,7 +85,9 @@ nav:
       - operations.md
       - apply.md
       - scaling.md
+      - tiering.md
       - backup.md
+      - standby.md
       - recovery.md
       - monitoring.md
   - Reference:
@@ -102,6 +104,7 @@ nav:
       - reference/permissions.md
       - reference/backup.md
       - reference/tiering.md
+      - reference/standby.md
       - reference/standby-kafka.md
       - reference/client.md
       - reference/typed-values.md

@@ -38,6 +38,7 @@ PAGES = {
     "docs/schemas.md": "own",
     "docs/security.md": "fresh",
     "docs/sqs.md": "fresh",
+    "docs/tiering.md": "own",
     "docs/tokens.md": "test_deployment_guide.py",
     "docs/tracing.md": "shared",
     "docs/transactions.md": "shared",
@@ -65,6 +66,7 @@ LONG_PAGES = {
         "scaling",
         "schemas",
         "security",
+        "tiering",
         "transactions",
     )
 }
