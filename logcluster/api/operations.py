@@ -123,6 +123,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "EndCut": Operation.ALTER_CLUSTER,
         "ImportState": Operation.ALTER_CLUSTER,
         "ExportCloudQueues": Operation.ALTER_CLUSTER,
+        "ClearState": Operation.ALTER_CLUSTER,
         "ImportCloudQueue": Operation.ALTER_CLUSTER,
     },
     "logcluster.internal.v1.NodeService": {

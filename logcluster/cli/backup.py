@@ -62,10 +62,10 @@ async def create(
                 topics=topic or None,
                 full=full,
                 endpoint=endpoint,
-                timeout_ms=_stall_ms(settings),
+                timeout_ms=stall_ms(settings),
                 on_progress=show,
             )
-    _warn(facts.warnings)
+    warn(facts.warnings)
     contents = _contents(len(facts.topics), facts.size_bytes, facts.counts)
     kind = "partial backup" if facts.left_out_topics else "backup"
     done(
@@ -192,10 +192,10 @@ async def restore(
                 config=overrides,
                 rights_only=rights_only,
                 endpoint=endpoint,
-                timeout_ms=_stall_ms(settings),
+                timeout_ms=stall_ms(settings),
                 on_progress=show,
             )
-    _warn(result.warnings)
+    warn(result.warnings)
     facts, contents = result.backup, _contents(len(result.topics), result.size_bytes, result.counts)
     done(settings, asdict(result), f"restored backup {facts.backup_id} of {time_text(facts.time_ms)}: {contents}")
 
@@ -249,7 +249,8 @@ def _until_ms(settings: Settings, text: str) -> int:
     return until_ms
 
 
-def _stall_ms(settings: Settings) -> int:
+def stall_ms(settings: Settings) -> int:
+    """How long a partition may be unavailable."""
     return settings.timeout_ms if settings.has_timeout else STALL_MS_DEFAULT
 
 
@@ -264,20 +265,25 @@ def _showing_progress(title: str) -> Iterator[OnProgress]:
         line.update(100)
 
 
-def _warn(warnings: Sequence[str]) -> None:
+def warn(warnings: Sequence[str]) -> None:
+    """Print warnings on standard error."""
     for warning in warnings:
         note(f"warning: {warning}")
 
 
 def _contents(topic_count: int, size_bytes: int, counts: Mapping[str, int]) -> str:
-    others = [
+    return ", ".join([count_text(topic_count, "topic"), bytes_text(size_bytes), *count_texts(counts)])
+
+
+def count_texts(counts: Mapping[str, int]) -> list[str]:
+    """Describe the objects of a backup or a promotion, such as `3 ACLs`."""
+    return [
         count_text(
             count, re.sub("acl|amqp|mqtt|sqs", lambda word: word[0].upper(), kind.removesuffix("s").replace("_", " "))
         )
         for kind, count in counts.items()
         if count
     ]
-    return ", ".join([count_text(topic_count, "topic"), bytes_text(size_bytes), *others])
 
 
 def _print(settings: Settings, statuses: Sequence[BackupStatus], good_state: str) -> None:

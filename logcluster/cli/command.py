@@ -327,6 +327,19 @@ def with_profile(settings: Settings, path: Sequence[str], values: Mapping[str, o
     return replace(_with_connection(settings, found), profile=name)
 
 
+def for_other_cluster(settings: Settings, *, bootstrap: str | None, profile: str | None) -> Settings:
+    """Return the settings for a command's second cluster, which never receives the credentials of the first.
+
+    Raises:
+        NotFound: The profile does not exist.
+        InvalidConfig: The profiles file is invalid, or the address is not the profile's.
+    """
+    environment = {name: value for name, value in os.environ.items() if name not in VARIABLES.values()}
+    found, name = resolve(ConnectionSettings(bootstrap=bootstrap), environment, profile=profile)
+    base = Settings(timeout_ms=settings.timeout_ms, has_timeout=settings.has_timeout, is_anonymous=name is None)
+    return replace(_with_connection(base, found), profile=name)
+
+
 def command_path(context: Any) -> list[str]:
     """Return the words that name the running command, without the program's name."""
     return [] if context.parent is None else [*command_path(context.parent), context.info_name]

@@ -66,6 +66,7 @@ PARTS: Final = (
     Part(("quota",), "admin.quota", "quotas"),
     Part(("certificate",), "admin.certificates", "certificates"),
     Part(("backup",), "backup", "app"),
+    Part(("standby",), "standby.commands", "app"),
     Part(("bench",), "bench.commands", "app"),
     Part(("sim",), "sim.commands", "app"),
     Part(("generate",), "generate.commands", "app"),

@@ -105,7 +105,7 @@ from logcluster.model.routing.errors import (
     ReservedName as ReservedName,
     VirtualHostNotFound as VirtualHostNotFound,
 )
-from logcluster.model.standby_errors import (
+from logcluster.model.standby.errors import (
     StandbyDiverged as StandbyDiverged,
     StandbyFenced as StandbyFenced,
     StandbyRefused as StandbyRefused,

@@ -14,6 +14,7 @@ from logcluster.apps.backup.state.definitions import save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.standby.source import Fetched, SourceCut, SourcePartition, Wanted
+from logcluster.apps.standby.topics import alter_topic
 from logcluster.client.client import Client
 from logcluster.client.connections import call
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
@@ -48,13 +49,9 @@ class ClusterSource:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._context = client._open()
-        self._cut_cluster_id = ""
 
     async def cluster_id(self) -> str:
-        """The ID that the last cut had, or else the one that a broker gives now."""
-        if cluster_id := self._cut_cluster_id:
-            self._cut_cluster_id = ""
-            return cluster_id
+        """Ask a broker, which also shows that the cluster can be reached."""
         return (await self._client.admin.describe_cluster()).cluster_id
 
     async def cut(self, write_section: WriteSection) -> SourceCut:
@@ -69,11 +66,9 @@ class ClusterSource:
         await save_definitions(self._client.admin.routing, write_section, topic_ids, warnings, is_whole_cluster=True)
         await save_cloud_queues(context, write_section, topic_ids)
         context.metadata.add_topics(*topic_ids)
-        if any(context.cache.partition_count(one.name) != len(one.partitions) for one in cut.topics) or any(
-            context.cache.topic_id(name) != topic_id for name, topic_id in topic_ids.items()
-        ):
+        known = [(context.cache.topic_id(name), context.cache.partition_count(name)) for name in topic_ids]
+        if known != [(topic.topic_id, len(topic.partitions)) for topic in cut.topics]:
             await context.metadata.refresh()
-        self._cut_cluster_id = cut.cluster_id
         if any(topic.standby_source for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
         return SourceCut(cut.topics, tuple(warnings))
@@ -128,7 +123,7 @@ class ClusterSource:
 
         async def close(topic: CutTopic) -> None:
             with suppress(UnknownTopicOrPartition):
-                await self._client.admin.alter_topic(topic.name, {STANDBY_SOURCE_KEY: standby_id})
+                await alter_topic(self._client, topic.name, {STANDBY_SOURCE_KEY: standby_id}, standby_source="")
 
         await for_each([topic for topic in topics if not topic.standby_source], close, count_max=CALLS_MAX)
         leaders = [

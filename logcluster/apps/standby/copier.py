@@ -18,7 +18,7 @@ from logcluster.apps.standby.source import Source, SourceCut, SourcePartition
 from logcluster.apps.standby.stream import Flow, Stream
 from logcluster.apps.standby.topics import TopicMirror
 from logcluster.apps.standby.tracks import Track, diverged
-from logcluster.apps.standby.values import TopicStatus
+from logcluster.apps.standby.values import TopicStatus, matches
 from logcluster.client.client import Client
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import LogClusterError, StandbyRefused
@@ -159,7 +159,9 @@ class Copier:
             raise SourceFailed(error) from error
         if source_id != head.source_id:
             raise StandbyRefused(f"the source has become cluster {source_id}; it was cluster {head.source_id}")
-        self.cut_ms, self._source_warnings = clock.monotonic_ms() - started_ms, cut.warnings
+        self.cut_ms = clock.monotonic_ms() - started_ms
+        unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
+        self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
         return cut
 
     async def _open(self, partitions: Sequence[SourcePartition], is_consistent: bool) -> None:

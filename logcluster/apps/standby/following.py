@@ -103,7 +103,8 @@ async def _is_demoted(client: Client, source_id: str) -> bool:
     head = await read_head(client)
     if head is None or head.stage != "promoted":
         return False
-    return any(topic.standby_source == source_id for topic in (await survey(client)).values())
+    topics = await survey(client)
+    return any(name in topics and topics[name].standby_source == source_id for name in head.links)
 
 
 def problem_of(error: LogClusterError, *, is_of_source: bool) -> Problem:

@@ -114,7 +114,7 @@ def decode_head(data: bytes) -> Head:
         values = json.loads(data)
         if (version := values.pop("version")) != VERSION:
             raise StandbyRefused(f"the standby's journal has version {version}", hint="upgrade logcluster")
-        options = {name: tuple(one) if isinstance(one, list) else one for name, one in values["options"].items()}
+        options: Any = {name: tuple(one) if isinstance(one, list) else one for name, one in values["options"].items()}
         values |= {
             "options": FollowOptions(**options),
             "links": {name: Link(*link) for name, link in values["links"].items()},

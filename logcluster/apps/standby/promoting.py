@@ -29,6 +29,7 @@ from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
+from logcluster.model.ids import TopicId
 from logcluster.record.header import iterate_headers
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ClearStateRequest
@@ -102,7 +103,7 @@ async def _check_source(source: Source, expected_id: str) -> None:
 
 async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeout_ms: int) -> None:
     """Catch up while the source is in use, and then until a cut has only topics that were frozen before it."""
-    frozen: set[tuple[bytes, int]] | None = None
+    frozen: set[tuple[TopicId, int]] | None = None
     try:
         while True:
             topics = await follower.copy_cut(timeout_ms)

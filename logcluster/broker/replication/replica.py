@@ -19,7 +19,7 @@ from logcluster.model.errors import TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
-from logcluster.model.standby_errors import read_only_error
+from logcluster.model.standby.errors import read_only_error
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import read_marker

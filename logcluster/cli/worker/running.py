@@ -12,9 +12,10 @@ from importlib.util import cache_from_source
 from typing import Final
 
 from logcluster.cli.failures import ExitCode
+from logcluster.cli.health_endpoints import REQUEST_BYTES_MAX
 from logcluster.cli.terminal import echo_error
 from logcluster.cli.worker.channel import Failure
-from logcluster.cli.worker.endpoints import REQUEST_BYTES_MAX, Endpoints
+from logcluster.cli.worker.endpoints import Endpoints
 from logcluster.cli.worker.supervisor import Supervisor
 from logcluster.runtime.scope import TaskScope
 

@@ -8,7 +8,7 @@ from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import InvalidRequest, PreconditionFailed
 from logcluster.model.ids import TopicId
-from logcluster.model.standby_errors import read_only_error
+from logcluster.model.standby.errors import read_only_error
 
 PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
 

@@ -1,0 +1,235 @@
+"""A follower between two simulated clusters."""
+
+import random
+
+import pytest
+from support.sim.backups import EAGER, send
+from support.sim.standby_pair import play
+
+from logcluster.apps.standby import ClusterSource, follow, journal
+from logcluster.model import errors
+from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
+
+
+def test_topics_that_are_created_grown_changed_and_deleted_are_followed():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=2, config={"segment.ms": 999_999})
+        await primary.admin.create_topic("gone", partitions=1)
+        await primary.admin.create_topic("again", partitions=2)
+        await standby.admin.create_topic("own", partitions=1)
+        for topic in ("a", "gone", "again"):
+            await send(primary.client, topic, [b"1", b"2", b"3"])
+        async with standby.following(primary):
+            with pytest.raises(errors.TopicReadOnly):
+                await send(standby.client, "a", [b"refused"])
+            await primary.admin.create_partitions("a", 3)
+            await primary.admin.alter_topic("a", {"retention.bytes": 1 << 30}, unset=["segment.ms"])
+            await primary.admin.delete_records({("a", 0): 2})
+            await primary.admin.delete_topic("gone")
+            await primary.admin.delete_topic("again")
+            await primary.admin.create_topic("again", partitions=1)
+            await send(primary.client, "again", [b"new"])
+            await send(primary.client, "a", [b"4"], partition=2)
+            await standby.caught_up()
+            assert await standby.logs() == {**await primary.logs(), ("own", 0): (0, 0, [])}
+            assert await standby.overrides("a") == {"retention.bytes": str(1 << 30), "standby.source": "east"}
+            status = await standby.status()
+            assert (status.state, status.lag_records, status.problem) == ("following", 0, None)
+            assert status.lag_ms < 1_000
+            assert [(topic.name, topic.partitions) for topic in status.topics] == [("a", 3), ("again", 1)]
+        assert (await standby.status()).problem.message == "no follower is running"
+
+    play(script)
+
+
+def test_offsets_and_settings_are_copied_and_only_copied_ones_are_removed():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=2)
+        await send(primary.client, "a", [b"1", b"2"])
+        await primary.admin.groups.alter_offsets("g", {("a", 0): 1, ("a", 1): 0})
+        await primary.admin.alter_group_config("g", {"queue.delivery.count.limit": 3})
+        await standby.admin.alter_group_config("own", {"queue.delivery.count.limit": 4})
+        await standby.follow_once(primary)
+        assert await standby.offsets("g") == {("a", 0): 1, ("a", 1): 0}
+        assert (await standby.admin.describe_group_config("g"))["queue.delivery.count.limit"].value == "3"
+
+        await primary.admin.groups.alter_offsets("g", {("a", 0): 2})
+        await primary.admin.groups.delete_offsets("g", [("a", 1)])
+        await primary.admin.alter_group_config("g", unset=["queue.delivery.count.limit"])
+        await standby.follow_once(primary)
+        assert await standby.offsets("g") == {("a", 0): 2}
+        assert (await standby.admin.describe_group_config("g"))["queue.delivery.count.limit"].is_default
+        assert (await standby.admin.describe_group_config("own"))["queue.delivery.count.limit"].value == "4"
+
+    play(script)
+
+
+def test_a_selection_leaves_other_topics_and_earlier_copies_alone():
+    async def script(primary, standby):
+        for topic in ("shop.a", "shop.b", "other"):
+            await primary.admin.create_topic(topic, partitions=1)
+        status = await standby.follow_once(primary, topics=("shop.*", "typo"))
+        assert status.warnings == ("no topic of the source matches 'typo'",)
+        await primary.admin.delete_topic("shop.b")
+        status = await standby.follow_once(primary, topics=("shop.*",), exclude=("*.b",))
+        assert [topic.name for topic in status.topics] == ["shop.a"]
+        promotion = await standby.promote(primary)
+        assert list(await standby.logs()) == [("shop.a", 0), ("shop.b", 0)]
+        assert "'shop.b' was not in the last complete cut" in promotion.warnings[0]
+        assert await primary.overrides("other") == {}
+
+    play(script)
+
+
+def test_a_killed_follower_is_reported_and_its_successor_continues_across_an_election():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=3, config={"min.insync.replicas": 2})
+        process, _ = standby.start_follower(primary)
+        await send(primary.client, "a", [b"1", b"2"])
+        await standby.caught_up()
+        process.kill()
+        await send(primary.client, "a", [b"3"])
+        status = await standby.status(lambda status: status.state == "stopped")
+        assert "has not reported" in status.problem.message and status.lag_ms > 15_000
+        async with standby.following(primary):
+            leader_id = (await primary.admin.describe_topic("a")).partitions[0].leader_id
+            primary.world.nodes[leader_id].crash()
+            await send(primary.client, "a", [b"4"])
+            await standby.caught_up()
+            assert await standby.logs() == await primary.logs()
+        assert (await standby.overrides("a"))["min.insync.replicas"] == "1"
+
+    play(script, brokers=3)
+
+
+def test_status_says_that_the_source_is_unreachable_and_the_follower_recovers():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=1)
+        async with standby.following(primary):
+            await primary.world.nodes[0].stop()
+            status = await standby.status(lambda status: status.state == "stalled")
+            assert status.problem.kind == "source_unreachable"
+            with pytest.raises(errors.StandbyRefused, match="cannot be reached") as refusal:
+                await standby.promote(primary)
+            assert "--force" in refusal.value.hint
+            primary.world.nodes[0].start()
+            await standby.caught_up()
+            await send(primary.client, "a", [b"1"])
+            await standby.caught_up()
+            assert await standby.committed("a") == [b"1"]
+            assert (await standby.status()).problem is None
+
+    play(script)
+
+
+def test_a_second_follower_fences_the_first():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=1)
+        async with standby.following(primary) as first:
+            await standby.follow_once(primary)
+            assert isinstance(await first, errors.StandbyFenced)
+
+    play(script)
+
+
+def test_wrong_directions_are_refused():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=1)
+        await send(primary.client, "a", [b"1"])
+        with pytest.raises(errors.StandbyRefused, match="cannot follow itself"):
+            await primary.follow_once(primary)
+        with pytest.raises(errors.StandbyRefused, match="not a standby"):
+            await primary.promote()
+        with pytest.raises(errors.InvalidRequest, match="may be restarted"):
+            await follow(standby.client, ClusterSource(primary.client), recopy=["a"])
+        await standby.follow_once(primary)
+        with pytest.raises(errors.StandbyRefused, match="a standby of this cluster"):
+            await primary.follow_once(standby, recopy=["*"])
+        with pytest.raises(errors.StandbyRefused, match="the source is cluster west"):
+            await standby.promote(standby)
+        assert await primary.committed("a") == [b"1"]
+
+    play(script)
+
+
+def test_records_that_the_source_deleted_before_they_were_copied_are_skipped():
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=2)
+        async with primary.client.producer(transactional_id="t") as producer, producer.transaction() as txn:
+            await txn.send("a", b"old", partition=0)
+            await standby.follow_once(primary)
+        await send(primary.client, "a", [b"1", b"2"])
+        await send(primary.client, "a", [b"3"], partition=1)
+        await primary.world.sleep_ms(200)
+        await primary.admin.delete_records({("a", 0): 3, ("a", 1): 1})
+        await standby.follow_once(primary)
+        assert await standby.logs() == await primary.logs()
+        assert await standby.committed("a") == await primary.committed("a") != []
+
+    play(script)
+
+
+def test_a_compacted_topic_is_copied_and_a_missed_tombstone_is_a_divergence():
+    config = {"cleanup.policy": "compact", "segment.ms": 1_000, "delete.retention.ms": 5_000}
+
+    async def compact(primary):
+        for _ in range(8):
+            await send(primary.client, "a", [b"filler"], key=b"other")
+            await primary.world.sleep_ms(2_000)
+
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=1, config=config | {"min.cleanable.dirty.ratio": 0.01})
+        await send(primary.client, "a", [b"1", b"2"], key=b"k")
+        await compact(primary)
+        await standby.follow_once(primary)
+        assert b"1" not in (values := await standby.committed("a")) and b"2" in values
+
+        await send(primary.client, "a", [None], key=b"k")
+        await compact(primary)
+        with pytest.raises(errors.StandbyDiverged, match="missed deletions"):
+            await standby.follow_once(primary)
+        await standby.follow_once(primary, recopy=["a"])
+        assert set(await standby.committed("a")) == {b"filler"}
+
+    play(script, settings=EAGER)
+
+
+def test_the_journal_stays_small_and_unchanged_state_is_not_written_again(monkeypatch):
+    monkeypatch.setattr(journal, "TRIM_EVERY", 4)
+
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=1)
+        await send(primary.client, "a", [random.Random(1).randbytes(100_000)], delay_ms=3_600_000)
+        async with standby.following(primary):
+            await standby.world.sleep_ms(5_000)
+            sizes = [replica.size_bytes for replica in await standby.admin.describe_replicas([STANDBY_JOURNAL_TOPIC])]
+            assert 100_000 < sum(sizes) < 200_000
+        monkeypatch.setattr(journal, "REUSE_SIZE_BYTES", -(10**9))
+        async with standby.following(primary):
+            await standby.world.sleep_ms(3_000)
+        starts = await standby.admin.list_offsets(STANDBY_JOURNAL_TOPIC, "earliest")
+        ends = await standby.admin.list_offsets(STANDBY_JOURNAL_TOPIC, "latest")
+        assert max(end - start for start, end in zip(starts, ends, strict=True)) <= 10
+
+    play(script)
+
+
+def test_a_source_that_has_become_another_cluster_deletes_nothing():
+    def replaced(source):
+        answers = iter(["east"])
+
+        async def cluster_id():
+            return next(answers, "north")
+
+        source.cluster_id = cluster_id
+        return source
+
+    async def script(primary, standby):
+        await primary.admin.create_topic("a", partitions=1)
+        await standby.follow_once(primary)
+        await primary.admin.delete_topic("a")
+        _, follower = standby.start_follower(primary, wrap=replaced)
+        assert "has become cluster north" in (await follower).message
+        assert list(await standby.logs()) == [("a", 0)]
+
+    play(script)
