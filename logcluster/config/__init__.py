@@ -163,6 +163,11 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return ports | {f"external.{key}": port for key, port in self.external_ports.items()}
 
     @property
+    def uses_object_store(self) -> bool:
+        """Whether `tiering.url` is set and this node can host replicas."""
+        return bool(self.tiering.url) and self.is_broker and not self.node.gateway
+
+    @property
     def is_broker(self) -> bool:
         return "broker" in self.node.roles
 

@@ -37,7 +37,7 @@ from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
     from logcluster.config import Examined, NodeConfig
-    from logcluster.config.sections import TieringSection, TlsSection
+    from logcluster.config.sections import TlsSection
 
 RESOLVE_TIMEOUT_MS: Final = 3_000
 
@@ -105,7 +105,7 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
     if not examined.mistakes:
         for other in config.each_process[1:]:
             found += beside(other, wrong)
-        found += left_behind(config) + external_access(config)
+        found += left_behind(config) + external_access(config) + await object_store(config)
     if config.tls.is_on and not any(key.startswith("tls.") for key in wrong):
         found += certificates(config.tls) + certificate_usage(config.tls)
         found += certificate_host(config) if wrong.isdisjoint({"listeners.advertised_host", "listeners.host"}) else []
@@ -113,8 +113,6 @@ async def machine_checks(examined: Examined, config: NodeConfig, *, timeout_ms: 
         found.append(cluster_secret(config.security.secret_file))
     if config.security.oidc_issuer and not any(key.startswith("security.oidc_") for key in wrong):
         found += await token_checks(config, timeout_ms)
-    if config.tiering.url and config.is_broker and not config.node.gateway and not examined.mistakes:
-        found.append(await object_store(config.tiering))
     names = {} if "listeners.advertised_host" in wrong else {config.listeners.public_host: "listeners.advertised_host"}
     if "quorum.voters" not in wrong:
         names |= dict.fromkeys(voter_hosts(config), "quorum.voters")
@@ -129,18 +127,21 @@ def _ports_not_checked(config: NodeConfig) -> Check:
     return warned("listeners", "", found, "to check the ports, stop the node and run this command again")
 
 
-async def object_store(tiering: TieringSection) -> Check:
+async def object_store(config: NodeConfig) -> list[Check]:
     """Check that the store can be opened, which needs credentials and obstore. No request is sent."""
     from logcluster.objects.opening import open_object_store
 
+    if not config.uses_object_store:
+        return []
+    tiering = config.tiering
     try:
         store = open_object_store(
             tiering.url, endpoint=tiering.endpoint, instance_credentials=tiering.instance_credentials
         )
     except InvalidConfig as error:
-        return failed("object-store", "tiering.url", error.message, error.hint)
+        return [failed("object-store", "tiering.url", error.message, error.hint)]
     await store.close()
-    return passed("object-store", "tiering.url", tiering.url)
+    return [passed("object-store", "tiering.url", tiering.url)]
 
 
 def event_loop(kind: str) -> list[Check]:

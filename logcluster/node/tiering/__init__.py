@@ -126,7 +126,7 @@ class TieredStorage(Component):
 
 def _open(context: NodeContext) -> ObjectStore | None:
     section = context.config.tiering
-    if not section.url or context.config.node.gateway:
+    if not context.config.uses_object_store:
         return None
     if context.open_object_store is not None:
         return context.open_object_store()

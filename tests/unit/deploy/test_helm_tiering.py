@@ -1,9 +1,9 @@
 """The chart's `tiering` values."""
 
 import pytest
+from support.helm_chart import complaint_about, of_kind, render
 
 from logcluster import config
-from support.helm_chart import complaint_about, of_kind, render
 
 STORE = {"url": "s3://logs/tiered", "credentialsSecret": "keys"}
 
