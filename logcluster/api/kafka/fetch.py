@@ -28,7 +28,7 @@ from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, Fet
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.read_replica import ClientLocation, Redirects
-from logcluster.model.errors import UnknownTopicId
+from logcluster.model.errors import RemoteDataDamaged, RemoteStorageUnavailable, UnknownTopicId
 from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
@@ -38,6 +38,8 @@ from logcluster.runtime.step_runner import run_in_turns
 FETCH_SESSION_ID_NOT_FOUND: Final = 70
 FULL_FETCH_EPOCHS: Final = (-1, 0)
 """Session epochs of a request that lists all its partitions. The session id is ignored then (KIP-227)."""
+STORE_ERROR_PAUSE_MS: Final = 100
+"""Java's consumer repeats a failed fetch without a pause, for as long as the object store fails."""
 UNSETTLED_MS: Final = 30_000
 """After a broker has come or gone; until then leaderships have moved, too."""
 UNSETTLED_WAIT_MS_MAX: Final = 500
@@ -110,6 +112,8 @@ class FetchRequests:
                 size_bytes_default=FETCH_SIZE_BYTES_MAX,
                 may_end=True,
             )
+        if writer.has_store_error and not any(part.records for part in parts):
+            await self._clock.sleep_ms(min(wait_ms, STORE_ERROR_PAUSE_MS))
         parts += unknown
         if len(parts) < len(asked.partitions):
             await self._add_others(request, writer, items, parts)
@@ -144,6 +148,7 @@ class _Writer:
     def __init__(self, asked: FetchRequest, redirects: Redirects | None, clock: Clock, *, is_external: bool) -> None:
         self._client = ClientLocation(asked.rack, is_kafka=True, is_external=is_external)
         self._redirects = redirects
+        self.has_store_error = False
         self._clock = clock
         self._is_committed_only = asked.is_committed_only
         self._topic_ids: dict[str, bytes] = {}
@@ -178,6 +183,8 @@ class _Writer:
     def part(self, fetched: FetchedPartition) -> PartitionRecords:
         """What there is to say of a partition."""
         error = fetched.error
+        if isinstance(error, RemoteStorageUnavailable | RemoteDataDamaged):
+            self.has_store_error = True
         if fetched.preferred_read_replica is not None and self._redirects is not None:
             name = TopicPartition(fetched.topic, fetched.partition)
             self._redirects.on_redirect(name, fetched.next_offset, self._clock.monotonic_ms())

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.cli.output import note, print_table
 from logcluster.model.errors import LogClusterError
 from logcluster.model.sizes import format_size
+from logcluster.runtime.window import for_each
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import ReplicaFacts
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
 
+REQUESTS_MAX: Final = 16
 _FIELDS: Final = (
     "local_start_offset",
     "local_size_bytes",
@@ -27,17 +28,18 @@ _FIELDS: Final = (
 
 async def remote_rows(client: Client, topic: TopicFacts) -> list[dict[str, int | None]]:
     """The fields to add to each partition's row, as its leader reports them; empty if the topic is not tiered."""
+    led: dict[int, ReplicaFacts] = {}
 
-    async def led_by(broker_id: int) -> list[ReplicaFacts]:
+    async def ask(broker_id: int) -> None:
         try:
             replicas = await client.admin.describe_replicas([topic.name], broker_id=broker_id)
         except LogClusterError as error:
             note(f"broker {broker_id} did not describe its replicas: {error.message}")
-            return []
-        return [replica for replica in replicas if replica.is_leader and replica.topic_id == topic.topic_id]
+        else:
+            led.update({one.partition: one for one in replicas if one.is_leader and one.topic_id == topic.topic_id})
 
     leader_ids = {partition.leader_id for partition in topic.partitions if partition.leader_id is not None}
-    led = {one.partition: one for some in await asyncio.gather(*map(led_by, sorted(leader_ids))) for one in some}
+    await for_each(sorted(leader_ids), ask, count_max=REQUESTS_MAX)
     if all(replica.remote is None for replica in led.values()):
         return []
     return [_row(led.get(partition.partition)) for partition in topic.partitions]

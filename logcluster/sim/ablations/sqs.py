@@ -81,7 +81,9 @@ ABLATIONS: Final = (
         promise="P4",
         source=_DEDUPLICATION,
         expected=frozenset({"sqs-stored-twice"}),
-        patch=Patch(Edit(RecentIds.load, "end_offset if first is None else first[0]", "end_offset")),
+        patch=Patch(
+            Edit(RecentIds.load, "await find_recent(replica, since_ms, disk, end_offset=end_offset)", "end_offset")
+        ),
     ),
     _ablation(
         name="sqs-duplicate-awaits-original",

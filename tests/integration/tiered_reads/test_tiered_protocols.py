@@ -17,8 +17,9 @@ import confluent_kafka
 import pytest
 from botocore.config import Config
 from confluent_kafka.admin import AdminClient
-from kafka.protocol.consumer import ListOffsetsRequest
+from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest
 from support.job_workers import eventually
+from support.mqtt_socket import mqtt_socket
 
 import logcluster
 import logcluster.sync
@@ -30,7 +31,7 @@ from logcluster.node.tiering import TieredStorage
 from logcluster.objects.folder_store import FolderStore
 from logcluster.testing import InProcessCluster
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(90)
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "1"}
 COUNT = 24
 """Records of 3 KB, so that a segment has five."""
@@ -108,7 +109,7 @@ def rig(tmp_path_factory):
     folder.mkdir()
     settings = {"tiering": {"url": folder.as_uri()}, "data": {"segment_bytes_max": 16_384}}
     with (
-        InProcessCluster(settings=settings, kafka=True, amqp=True, sqs=True) as cluster,
+        InProcessCluster(settings=settings, kafka=True, amqp=True, mqtt=True, sqs=True) as cluster,
         logcluster.sync.connect() as client,
     ):
         yield Rig(cluster, client, folder)
@@ -143,22 +144,41 @@ def test_librdkafka_reads_tiered_records_by_offset_and_by_time(rig, history):
         assert found.offset == 3
 
 
-async def test_list_offsets_reports_the_boundary_of_the_store(rig, history):
-    remote = rig.leader(history).remote
-    host, port = rig.cluster.kafka_bootstrap.split(",")[rig.cluster.leader_of(history)].split(":")
-    kind = ListOffsetsRequest.ListOffsetsTopic
-    asked = [kind.ListOffsetsPartition(partition_index=0, timestamp=position) for position in (-2, -4, -5, -6)]
-    request = ListOffsetsRequest[11](replica_id=-1, topics=[kind(history, asked)])
+async def kafka_call(rig, topic, request):
+    """Send a request to the leader of the topic's first partition."""
+    host, port = rig.cluster.kafka_bootstrap.split(",")[rig.cluster.leader_of(topic)].split(":")
     request.with_header(correlation_id=1, client_id="test")
     reader, writer = await asyncio.open_connection(host, int(port))
     with closing(writer):
         writer.write(request.encode(header=True, framed=True))
         data = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
-    [topic] = request.header.get_response_class().decode(data, header=True).topics
+    return request.header.get_response_class().decode(data, header=True)
+
+
+async def test_a_kafka_fetch_gets_a_retriable_error_but_not_at_once(rig):
+    rig.fill("paced")
+    kind = FetchRequest.FetchTopic
+    topics = [kind(topic="paced", partitions=[kind.FetchPartition(partition=0, partition_max_bytes=1_000)])]
+    with rig.outage():
+        for _ in range(3):  # the broker knows the error by the second request
+            began_s = time.monotonic()
+            response = await kafka_call(rig, "paced", FetchRequest[4](max_wait_ms=30_000, min_bytes=1, topics=topics))
+            assert time.monotonic() - began_s >= 0.09
+            assert response.responses[0].partitions[0].error_code == 56
+
+
+async def test_list_offsets_reports_the_boundary_of_the_store(rig, history):
+    remote = rig.leader(history).remote
+    kind = ListOffsetsRequest.ListOffsetsTopic
+    asked = [kind.ListOffsetsPartition(partition_index=0, timestamp=position) for position in (-2, -4, -5, -6)]
+    [topic] = (
+        await kafka_call(rig, history, ListOffsetsRequest[11](replica_id=-1, topics=[kind(history, asked)]))
+    ).topics
     expected = [0, remote.local_start_offset, remote.end_offset - 1, remote.end_offset]
     assert [partition.offset for partition in topic.partitions] == expected
 
 
+@pytest.mark.long
 def test_topic_describe_shows_what_is_in_the_store(rig, history):
     leader = rig.leader(history)
     [row] = json.loads(rig.command("topic", "describe", history, "-o", "json").stdout)["partitions"]
@@ -257,6 +277,7 @@ def new_topic(rig, before):
     return topic
 
 
+@pytest.mark.long
 async def test_an_amqp_backlog_waits_for_the_store(rig):
     before = rig.admin.list_topics()
     async with await aio_pika.connect(rig.cluster.amqp_url) as connection:
@@ -272,6 +293,44 @@ async def test_an_amqp_backlog_waits_for_the_store(rig):
             assert queue.declaration_result.message_count == COUNT
             await queue.consume(received.put, no_ack=True)
         assert numbers([(await received.get()).body for _ in range(COUNT)]) == list(range(COUNT))
+
+
+async def test_an_amqp_get_does_not_take_a_failing_store_for_an_empty_queue(rig):
+    before = rig.admin.list_topics()
+    async with await aio_pika.connect(rig.cluster.amqp_url) as connection:
+        channel = await connection.channel()
+        queue = await channel.declare_queue("requeued", durable=True)
+        await channel.default_exchange.publish(aio_pika.Message(value_of(0)), "requeued")
+        held = await queue.get(timeout=60)
+        for number in range(1, 8):
+            await channel.default_exchange.publish(aio_pika.Message(value_of(number)), "requeued")
+        rig.offload(new_topic(rig, before))
+        with rig.outage():
+            await held.nack()
+            with pytest.raises(aio_pika.exceptions.AMQPError, match="store"):
+                await queue.get(timeout=60)
+    async with await aio_pika.connect(rig.cluster.amqp_url) as connection:
+        received = asyncio.Queue()
+        await (await (await connection.channel()).get_queue("requeued")).consume(received.put, no_ack=True)
+        assert numbers([(await received.get()).body for _ in range(8)]) == list(range(8))
+
+
+@pytest.mark.long
+def test_mqtt_messages_flow_through_a_tiered_topic_while_the_store_is_down(rig):
+    rig.admin.create_topic("mqtt", partitions=1, config=TIERED)
+    with mqtt_socket(int(rig.cluster.mqtt_url.rpartition(":")[2])) as device:
+        device.connect().subscribe(b"readings", 0)
+
+        def echo(wanted):
+            for number in wanted:
+                device.publish(b"readings", value_of(number), 0)
+                assert device.message().payload == value_of(number)
+
+        echo(range(12))
+        rig.offload("mqtt")
+        with rig.outage():
+            echo(range(12, COUNT))
+    assert read_all(rig, "mqtt") == list(range(COUNT))
 
 
 @pytest.mark.long
@@ -322,6 +381,7 @@ async def test_a_backup_reads_the_store_itself_and_is_self_contained(rig, tmp_pa
     eventually(lambda: rig.leader("saved-again").remote.local_start_offset)
 
 
+@pytest.mark.long
 async def test_a_backup_asks_again_when_its_manifest_is_replaced(rig, tmp_path, monkeypatch):
     rig.fill("moving")
     read_bytes, open_store = rig.brokers_read_bytes(), tiered.open_object_store

@@ -11,12 +11,14 @@ from logcluster.core.metadata.records import QuotaRecord
 from logcluster.core.rights.storage import TopicPrefixes
 from logcluster.model.errors import StorageQuotaExceeded
 from logcluster.model.rights import STORAGE_BYTES, QuotaKey
+from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
+from logcluster.storage.segment_set import SegmentSet
 
 
-def partition(topic, size_bytes, *, is_led=True):
-    return SimpleNamespace(
-        topic=topic, leadership=object() if is_led else None, log=SimpleNamespace(size_bytes=size_bytes)
-    )
+def partition(topic, size_bytes, *, is_led=True, remote=NO_REMOTE_LOG):
+    log = SimpleNamespace(size_bytes=size_bytes, log_start_offset=0, files=SimpleNamespace(segments=SegmentSet()))
+    replica = SimpleNamespace(log=log, remote=remote, start_offset=0)
+    return SimpleNamespace(topic=topic, leadership=object() if is_led else None, replica=replica)
 
 
 def quotas_of(*prefixes, partitions=()):
@@ -39,6 +41,11 @@ def test_a_topic_counts_for_every_prefix_of_its_name():
     assert quotas.measure() == {"": 11_101, "logs-": 101, "logs-a": 1}
 
 
+def test_records_in_the_object_store_count_toward_the_quota():
+    tiered = partition("logs", 0, remote=RemoteLog(end_offset=5, size_bytes=70))
+    assert quotas_of("logs", partitions=[tiered]).measure() == {"logs": 70}
+
+
 def test_without_quotas_nothing_is_looked_at():
     def look():
         raise AssertionError
@@ -58,7 +65,8 @@ def test_many_partitions_are_looked_at_in_pieces():
             return 1
 
     count = 2 * PARTITIONS_PER_HEARTBEAT + 1
-    partitions = [SimpleNamespace(topic="t", leadership=object(), log=Log())] * count
+    partitions = [partition("t", 0)] * count
+    partitions[0].replica.log = Log()
     quotas = quotas_of("t", partitions=partitions)
     for _ in range(2):
         assert quotas.measure() == {}

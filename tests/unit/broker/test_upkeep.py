@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -75,3 +75,12 @@ async def test_epochs_wait_while_many_roles_change() -> None:
         with pytest.raises(asyncio.CancelledError):
             await work.run()
         assert written.pop() == (begin_ms, partition)
+
+
+@pytest.mark.parametrize(("offset", "released"), [(10, 0), (11, 11)])
+def test_a_filling_disk_overrides_queues_only_for_records_that_are_on_it(offset: int, released: int) -> None:
+    work = make()
+    work._log_manager = cast(Any, SimpleNamespace(space=SimpleNamespace(room=max(upkeep.DiskSpaceLevel))))
+    work.release = lambda *_: 0
+    partition: Any = SimpleNamespace(log=SimpleNamespace(log_start_offset=10))
+    assert work.released_offset(partition, offset) == released
