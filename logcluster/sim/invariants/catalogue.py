@@ -50,6 +50,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "replica-deleted-early": "a broker deletes a replica's log only after its removal is committed",
         # tiered storage
         "remote-record-lost": "a record leaves the replicas only if it is in committed objects, deleted or expired",
+        "store-not-shared": "a leader deletes uploaded records only if its in-sync replicas can read the store",
         "undecided-records-uploaded": "nothing at or above the last stable offset is uploaded",
         "remote-object-missing": "every object that a committed manifest lists exists",
         "remote-log-mismatch": "a committed manifest lists exactly the committed batches, without a gap or an overlap",

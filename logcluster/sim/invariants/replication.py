@@ -169,6 +169,8 @@ class Replication:
         if history.key.topic_id not in context.image.topics:
             return  # its deletion is committed: a member that heard of it first keeps nothing of what it reported
         high_watermark = partition.high_watermark
+        if high_watermark <= partition.replica.remote.covered_offset:
+            return  # it was committed before, and an unclean leader continues after the records in the object store
         required = leader.effective_min_in_sync_replicas
         members = leader.in_sync_replicas
         if len(leader.committing_replicas) < required:

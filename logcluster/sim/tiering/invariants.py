@@ -9,7 +9,6 @@ These cases are legal:
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -17,10 +16,13 @@ from typing import Final
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.metadata.image import EMPTY, MetadataImage, TopicImage
-from logcluster.core.tiering.blocks import decode_block, decode_index
+from logcluster.core.replication.leader import LeaderState
+from logcluster.core.tiering.blocks import Block, decode_block, decode_index
 from logcluster.core.tiering.manifest import Extent, decode_listing
 from logcluster.core.tiering.names import parse_name, partition_folder
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
+from logcluster.record.batch import check_crc
+from logcluster.record.control import ControlType, read_marker
 from logcluster.record.header import iterate_headers
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.invariants.context import Context
@@ -41,7 +43,10 @@ class Tracked:
         expired_offset: the highest local start of a replica that applied retention itself.
         retention_ms: the shortest that the topic has had.
         start_by_epoch: the committed start offset when each leader epoch began.
+        local_start_by_epoch: the last observed local start of each leader.
         times: the largest timestamp of each uploaded batch, by its last offset.
+        undecided: by producer and offset, whether an uploaded batch that awaits its marker is listed as aborted.
+        stable_offset: the highest that a leader has had. `undecided-records-served` checks the leaders' values.
     """
 
     key: PartitionKey
@@ -53,7 +58,10 @@ class Tracked:
     retention_ms: int | None = None
     has_size_limit: bool = False
     start_by_epoch: dict[int, int] = field(default_factory=dict)
+    local_start_by_epoch: dict[int, int] = field(default_factory=dict)
     times: dict[int, int] = field(default_factory=dict)
+    undecided: dict[int, dict[int, bool]] = field(default_factory=dict)
+    stable_offset: int = 0
 
     @property
     def name(self) -> str:
@@ -81,8 +89,7 @@ class RemoteLogs:
         self._image: MetadataImage = EMPTY
         self._node_ids = {node.name: node.node_id for node in context.world.nodes.values()}
         self._by_folder: dict[str, Tracked] = {}
-        self._stable_offsets: defaultdict[PartitionKey, int] = defaultdict(int)
-        """The highest that any leader has had. `undecided-records-served` checks the leaders' values."""
+        self._seen: dict[Partition, tuple[object, ...]] = {}
 
     def report(self, name: str, tracked: Tracked, detail: str) -> None:
         self._context.report(name, tracked.key, f"{tracked.name}: {detail}")
@@ -103,12 +110,13 @@ class RemoteLogs:
         watch = self._context.watches.get(self._node_ids.get(getattr(process, "name", ""), -1))
         if watch is None or watch.process is not process:
             return
-        for key, partition in watch.hosted.items():
-            if partition.leader is not None:
-                self._stable_offsets[key] = max(self._stable_offsets[key], partition.replica.last_stable_offset)
-            tracked = self.partitions.get(f"{partition.topic}-{partition.index}")
-            if tracked is not None:
-                self._check_replica(tracked, partition, watch.name)
+        for row in watch.rows:
+            replica = row.replica
+            state = (row.log.log_start_offset, replica.hidden_offset, replica.high_watermark, row.role, replica.config)
+            if self._seen.get(row.partition) != state:
+                self._seen[row.partition] = state
+                if (tracked := self.partitions.get(f"{replica.topic}-{replica.index}")) is not None:
+                    self._check_replica(tracked, row.partition, watch.name)
 
     def on_node_running(self, node: NodeView) -> None:
         """Its replicas are checked after its next event."""
@@ -128,10 +136,23 @@ class RemoteLogs:
         if local_offset > tracked.remote.end_offset and local_offset > self.deletable_offset(tracked):
             detail = f"{node} has deleted its records below {local_offset}, but the committed state is {tracked.remote}"
             self.report("remote-record-lost", tracked, detail)
+        if partition.leader is not None:
+            tracked.stable_offset = max(tracked.stable_offset, replica.last_stable_offset)
+            self._check_sharing(tracked, partition.leader, local_offset)
         known_offset = 0 if partition.leader is None else tracked.start_by_epoch.get(partition.leader_epoch, 0)
         if known_offset and replica.start_offset < known_offset:
             detail = f"leader {node} starts at {replica.start_offset}, but {known_offset} was committed before"
             self.report("start-offset-regression", tracked, detail)
+
+    def _check_sharing(self, tracked: Tracked, leader: LeaderState, local_offset: int) -> None:
+        """A leader deletes uploaded records only if each possible successor can read them."""
+        before = tracked.local_start_by_epoch.get(leader.leader_epoch, local_offset)
+        tracked.local_start_by_epoch[leader.leader_epoch] = local_offset
+        if local_offset > before and local_offset > self.deletable_offset(tracked):
+            others = set(leader.in_sync_replicas) - {leader.local_broker_id}
+            if strangers := sorted(others - self._bucket.reader_ids):
+                detail = f"the local start went to {local_offset}, but nodes {strangers} have never read the store"
+                self.report("store-not-shared", tracked, detail)
 
     # -- commits --------------------------------------------------------------------------------------------------
 
@@ -211,19 +232,38 @@ class RemoteLogs:
     def _check_segment(self, tracked: Tracked, segment: Extent, data: bytes) -> None:
         offset = segment.base_offset
         for entry in decode_index(segment, data[segment.index_position :]):
-            batches = decode_block(segment, entry, data[entry.position : entry.position + entry.size_bytes]).batches
-            offset = self.check_batches("remote-log-mismatch", tracked, offset, batches)
-            tracked.times |= {one.last_offset: one.max_timestamp_ms for _, one in iterate_headers(batches)}
+            block = decode_block(segment, entry, data[entry.position : entry.position + entry.size_bytes])
+            offset = self.check_batches("remote-log-mismatch", tracked, offset, block.batches)
+            tracked.times |= {one.last_offset: one.max_timestamp_ms for _, one in iterate_headers(block.batches)}
+            self._check_outcomes(tracked, block)
         if offset != segment.next_offset:
             self.report("remote-log-mismatch", tracked, f"the batches of {segment} end at {offset}")
+
+    def _check_outcomes(self, tracked: Tracked, block: Block) -> None:
+        """A transaction's batches are listed as aborted exactly if its marker, in this or a later block, says so."""
+        for position, header in iterate_headers(block.batches):
+            producer_id = header.producer_id
+            marker = read_marker(block.batches[position : position + header.size_bytes], header)
+            if marker is None and header.is_transactional:
+                aborted = block.aborted_between(header.base_offset, header.next_offset)
+                is_listed = any(one.producer_id == producer_id for one in aborted)
+                tracked.undecided.setdefault(producer_id, {})[header.base_offset] = is_listed
+            elif marker is not None and marker.first_offset >= 0:
+                outcome = marker.control_type
+                for offset, is_listed in tracked.undecided.pop(producer_id, {}).items():
+                    if offset >= marker.first_offset and is_listed != (outcome == ControlType.ABORT):
+                        detail = f"the block of offset {offset} contradicts the {outcome.name} at {marker.offset}"
+                        self.report("remote-log-mismatch", tracked, detail)
 
     def check_batches(self, name: str, tracked: Tracked, offset: int, batches: bytes) -> int:
         """Report `name` unless these are the committed batches from `offset` on. Return their next offset."""
         history = self._context.histories[tracked.key]
-        for _, header in iterate_headers(batches):
+        for position, header in iterate_headers(batches):
             committed = history.batches.get(header.base_offset)
             if not header.base_offset <= offset < header.next_offset:
                 self.report(name, tracked, f"the batch for offset {offset} starts at {header.base_offset}")
+            elif not check_crc(batches, position, header):
+                self.report(name, tracked, f"the batch at {header.base_offset} is damaged")
             elif committed is not None and not committed.is_same(header) and not history.is_tainted:
                 self.report(name, tracked, f"the batch at {header.base_offset} is not the committed one")
             offset = header.next_offset
@@ -235,7 +275,7 @@ class RemoteLogs:
         tracked = self._by_folder.get(name.rpartition("/")[0])
         if tracked is not None and name.endswith(".segment"):
             end_offset = int.from_bytes(data[-INDEX_ENTRY_SIZE_BYTES:][:8])
-            if end_offset > (stable_offset := self._stable_offsets[tracked.key]):
+            if end_offset > (stable_offset := tracked.stable_offset):
                 detail = f"node-{node_id} uploads up to {end_offset}, but the last stable offset is {stable_offset}"
                 self.report("undecided-records-uploaded", tracked, detail)
 

@@ -62,6 +62,8 @@ class Bucket:
         self.listeners: list[BucketListener] = []
         self.has_had_damage = False
         """Whether objects have ever been missing or damaged."""
+        self.reader_ids: set[int] = set()
+        """The nodes that have ever read an object."""
         self.pending_count = 0
         """The writes and deletions that have been sent, and will take effect."""
 
@@ -106,6 +108,8 @@ class StoreClient:
     async def get(self, name: str) -> bytes | None:
         await self._request()
         data = self._read(name)
+        if data is not None:
+            self._bucket.reader_ids.add(self._node_id)
         await self._sleep(self._latency_ms())
         return data
 

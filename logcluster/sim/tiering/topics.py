@@ -46,13 +46,16 @@ def trimmed_topic(rng: random.Random, name: str, *, brokers: int) -> TopicOption
 
 
 def with_tiered_topics(options: WorkloadOptions, rng: random.Random, *, brokers: int) -> WorkloadOptions:
-    """Return the workload with tiered topics in place of its own, and one more that is trimmed."""
+    """Return the workload with tiered topics in place of its own, and one more that is trimmed.
+
+    It has no crowd, which would lock out the readers.
+    """
     topics = (*(tiered(topic, rng) for topic in options.topics[:2]), trimmed_topic(rng, "trimmed", brokers=brokers))
     transactions = options.transactions
     if transactions is not None:
         source, target = tiered(transactions.source, rng), tiered(transactions.target, rng)
         transactions = replace(transactions, source=source, target=target)
-    return replace(options, topics=topics, transactions=transactions)
+    return replace(options, topics=topics, transactions=transactions, crowd_delay_ms=None)
 
 
 class TieringAdmin(AdministeringActor):

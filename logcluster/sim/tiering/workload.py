@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Final
+from typing import Any, Final
 from unittest.mock import patch
 
-from logcluster.broker.tiering import led_partition, reader, service, upload, writer
+from logcluster.broker.tiering import deleted_topics, led_partition, reader, service, upload, writer
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.tiering import manifest
 from logcluster.sim.faults.kinds import FaultGroup
@@ -27,14 +27,19 @@ LIMITS: Final = {
     "RETRY_MS_MAX": (500, 2_000),
     "SWEEP_DELAY_MS": (20, 500, 2_000),
     "SWEEP_INTERVAL_MS": (700, 4_000),
+    "FOLLOW_UP_MS": (1_000,),
+    "INTERVAL_MS": (5_000,),
+    "BACKOFF_MS_MAX": (2_000,),
     "BLOCK_SIZE_BYTES": (1, 1_000, 1 << 20),
     "OBJECT_SIZE_BYTES": (3_000, 1 << 28),
     "PAGE_SEGMENTS": (2, 4, 256),
     "SEGMENTS_PER_REVISION_MAX": (1, 3, 16),
 }
 """The values that a run draws for the constants of `_MODULES`, so that little data reaches the paths of much."""
-_MODULES: Final = (led_partition, manifest, reader, service, upload, writer)
+_MODULES: Final = (deleted_topics, led_partition, manifest, reader, service, upload, writer)
 QUIET_TIMEOUT_MS: Final = 30_000
+NO_ACCESS_SHARE: Final = 0.1
+"""The share of runs in which one node cannot use the store until the faults end."""
 
 
 class TieringWorkload:
@@ -51,6 +56,7 @@ class TieringWorkload:
         self._rng = rng = world.stream("workload/tiering")
         self._limits = {name: rng.choice(values) for name, values in LIMITS.items()}
         self._kinds = [kind for kind in OUTAGE_KINDS if rng.random() < 0.5]
+        self._cache_bytes_max = rng.choice((4_000, 1 << 20))
         self._bucket = bucket = Bucket(world)
         world.open_object_store = lambda node_id: StoreClient(bucket, node_id)
         ledger = workload.ledger
@@ -61,7 +67,10 @@ class TieringWorkload:
         for name in ("cold-reader-0", "cold-reader-1"):
             workload.add(ColdReader(world, ledger, world.stream(f"workload/{name}"), name, logs, bucket))
         self._ledger = ledger
-        self.derived = (f"object store faults {self._kinds}", f"tiering limits {self._limits}")
+        self.derived = (
+            f"object store faults {self._kinds}",
+            f"tiering limits {self._limits}, cache {self._cache_bytes_max}",
+        )
 
     @contextmanager
     def lowered(self) -> Iterator[None]:
@@ -72,11 +81,19 @@ class TieringWorkload:
                 assert modules, f"no module has the limit {name}"
                 for module in modules:
                     stack.enter_context(patch.object(module, name, value))
+            stack.enter_context(patch.object(service, "RemoteReader", self._new_reader))
             yield
+
+    def _new_reader(self, *args: Any, **options: Any) -> reader.RemoteReader:
+        """The smallest cache that the settings allow would hold all records of a run."""
+        return reader.RemoteReader(*args, **options | {"cache_bytes_max": self._cache_bytes_max})
 
     def start(self) -> None:
         """Schedule the store's faults. They end with the fault plan."""
         rng = self._rng
+        if rng.random() < NO_ACCESS_SHARE:
+            outage = Outage("denied", rng.choice(list(self._world.nodes)))
+            self._world.driver.spawn(self._inject(outage, 0, self._duration_ms), name="store-fault")
         for _ in range(rng.randint(1, 1 + self._duration_ms // 1_500) if self._kinds else 0):
             node_id = rng.choice((None, rng.choice(list(self._world.nodes))))
             outage = Outage(rng.choice(self._kinds), node_id, rng.randrange(1 << 16))

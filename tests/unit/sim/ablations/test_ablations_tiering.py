@@ -1,0 +1,78 @@
+"""Runs with tiered topics notice the loss of each safeguard, in a seed that passes with it."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+from support.sim.ablated_seeds import proves_in_seeds
+
+from logcluster.sim.run import RunOptions
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+
+proves = partial(proves_in_seeds, options=RunOptions(seed=0, tiering=True, duration_ms=4_000))
+
+
+def test_an_early_local_deletion_leaves_records_in_no_committed_place() -> None:
+    proves("tiering-commit-before-trim", 1)
+
+
+def test_an_early_deletion_of_objects_breaks_the_committed_manifest() -> None:
+    proves("tiering-commit-before-prune", 1)
+
+
+def test_an_upload_up_to_the_high_watermark_has_open_transactions() -> None:
+    proves("tiering-stable-offset", 1)
+
+
+def test_a_block_needs_its_aborted_transactions() -> None:
+    proves("tiering-aborted-in-blocks", 1)
+
+
+def test_a_new_leader_that_uploads_whole_segments_overlaps() -> None:
+    proves("tiering-upload-continues", 1)
+
+
+def test_a_deposed_leader_commits_unless_it_is_fenced() -> None:
+    proves("tiering-leader-epoch", 1)
+
+
+def test_a_sweep_of_everything_unlisted_deletes_needed_objects() -> None:
+    proves("tiering-sweep-spares-uploads", 1)
+
+
+def test_failed_uploads_remain_without_a_sweep() -> None:
+    proves("tiering-sweep", 1)
+
+
+def test_a_deleted_topic_leaves_objects_unless_they_are_swept() -> None:
+    proves("tiering-deleted-topics", 1)
+
+
+def test_a_leader_that_does_not_ask_trims_for_replicas_without_the_store() -> None:
+    proves("tiering-shared-store", 1)
+
+
+def test_the_local_start_hides_uploaded_records() -> None:
+    proves("tiering-readable-start", 1)
+
+
+def test_a_late_manifest_brings_deleted_records_back() -> None:
+    proves("tiering-start-merged", 1)
+
+
+def test_an_early_acknowledgement_precedes_the_committed_start() -> None:
+    proves("tiering-deletion-committed", 1)
+
+
+def test_a_read_that_a_local_deletion_overtakes_goes_wrong() -> None:
+    proves("tiering-read-overtaken", 1)
+
+
+def test_a_local_lookup_by_time_skips_uploaded_records() -> None:
+    proves("tiering-time-in-store", 1)
+
+
+def test_an_unverified_block_is_served_with_its_damage() -> None:
+    proves("tiering-block-checksum", 1)
