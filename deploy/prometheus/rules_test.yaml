@@ -87,6 +87,32 @@ tests:
               summary: "4 partitions are closed to clients by an unfinished restore"
               runbook: docs/reference/runbooks.md#logclusterrestoreunfinished
 
+  # The follower keeps up, falls behind, and dies. Then the standby is promoted.
+  - interval: 1m
+    input_series:
+      - {series: 'logcluster_partitions_standby{instance="a"}', values: "4x29 0x10"}
+      - {series: 'logcluster_standby_lag_seconds{instance="b"}', values: "1x9 120x9 600x9 stale"}
+      - {series: 'logcluster_standby_report_age_seconds{instance="b"}', values: "1x19 480x20"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: LogClusterStandbyLagging, exp_alerts: []}
+      - eval_time: 18m
+        alertname: LogClusterStandbyLagging
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The standby is 2m 0s behind its source"
+              runbook: docs/reference/runbooks.md#logclusterstandbylagging
+      - {eval_time: 18m, alertname: LogClusterStandbyFollowerStopped, exp_alerts: []}
+      - {eval_time: 28m, alertname: LogClusterStandbyLagging, exp_alerts: []}
+      - eval_time: 28m
+        alertname: LogClusterStandbyFollowerStopped
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "No follower updates the 4 read-only partitions of the standby"
+              runbook: docs/reference/runbooks.md#logclusterstandbyfollowerstopped
+      - {eval_time: 38m, alertname: LogClusterStandbyFollowerStopped, exp_alerts: []}
+
   # A restart blocks a decommission only briefly.
   - interval: 1m
     input_series:

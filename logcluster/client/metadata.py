@@ -125,6 +125,7 @@ def _topic_facts(topic: metadata_pb2.Topic) -> TopicFacts:
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=topic.internal,
+        is_read_only=topic.read_only,
         partitions=tuple(_partition_facts(partition) for partition in partitions),
     )
 

@@ -124,6 +124,8 @@ class TopicFacts:
     """The unique id of the topic. A recreated topic gets a new id."""
     is_internal: bool = False
     """Whether the brokers manage the topic."""
+    is_read_only: bool = False
+    """Whether the topic belongs to a standby, and refuses writes until that is promoted."""
     partitions: tuple[PartitionFacts, ...] = ()
     """The partitions, ordered by number."""
 

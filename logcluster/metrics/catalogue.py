@@ -257,6 +257,16 @@ REPLICATION: Final = (
     _gauge(
         "logcluster_partitions_restoring", "Partitions led by the broker that are closed for an unfinished restore."
     ),
+    _gauge("logcluster_partitions_standby", "Partitions led by the broker that are read-only, as part of a standby."),
+    _gauge(
+        "logcluster_standby_lag_seconds",
+        "Age of the newest complete cut of a standby's source. Reported by the leader of the standby's journal, from "
+        "the end of the first copy until the promotion.",
+    ),
+    _gauge(
+        "logcluster_standby_report_age_seconds",
+        "Time since a standby's follower or promotion last wrote to the journal. Reported by the journal's leader.",
+    ),
     _gauge(
         "logcluster_partitions_under_min_in_sync",
         "Partitions with fewer in-sync replicas than the minimum. They cannot commit records.",

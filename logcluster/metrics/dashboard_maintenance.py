@@ -1,4 +1,4 @@
-"""The dashboard for moves, balancing, the scrub, tiered storage and reading from followers."""
+"""The dashboard for moves, balancing, the scrub, tiered storage, the standby and reading from followers."""
 
 from __future__ import annotations
 
@@ -103,7 +103,22 @@ _TIERING: Final = Row(
         graph("Read cache", ("logcluster_tiering_cache_bytes{$nodes}", "{{instance}}"), unit="bytes", width=6),
     ),
 )
+_STANDBY: Final = Row(
+    title="Standby",
+    panels=(
+        graph(
+            "Lag behind the source",
+            ("max(logcluster_standby_lag_seconds{$nodes})", "lag"),
+            ("min(logcluster_standby_report_age_seconds{$nodes})", "since the follower's last report"),
+            unit="s",
+            width=12,
+        ),
+        graph("Read-only partitions", ("sum(logcluster_partitions_standby{$nodes})", "partitions"), width=12),
+    ),
+)
 
 MAINTENANCE: Final = Dashboard(
-    name="logcluster-maintenance", title="logcluster / Maintenance", rows=(_MOVES, _SCRUB, _FOLLOWER_READS, _TIERING)
+    name="logcluster-maintenance",
+    title="logcluster / Maintenance",
+    rows=(_MOVES, _SCRUB, _FOLLOWER_READS, _TIERING, _STANDBY),
 )

@@ -40,7 +40,7 @@ class _Sums:
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
         self.partitions = self.led = self.size_bytes = self.segments = self.producers = self.waiting = 0
-        self.under_replicated = self.under_min = self.at_min = self.restoring = self.uncommitted = 0
+        self.under_replicated = self.under_min = self.at_min = self.restoring = self.standby = self.uncommitted = 0
         self.missing_records: dict[int, int] = {}
         """By follower, of the partition where it lacks most; as the next one."""
         self.lag_ms: dict[int, int] = {}
@@ -56,6 +56,7 @@ class _Sums:
             if isinstance(role, Leadership):
                 self.led += 1
                 self.restoring += bool(role.replica.config.restore_id)
+                self.standby += bool(role.replica.config.standby_source)
                 self.waiting += len(role.waiters)
                 self._add_leader(role.state)
 
@@ -114,6 +115,7 @@ class LogSource:
         sink.put("logcluster_partitions_led", sums.led)
         sink.put("logcluster_partitions_under_replicated", sums.under_replicated)
         sink.put("logcluster_partitions_restoring", sums.restoring)
+        sink.put("logcluster_partitions_standby", sums.standby)
         sink.put("logcluster_partitions_under_min_in_sync", sums.under_min)
         sink.put("logcluster_partitions_at_min_in_sync", sums.at_min)
         sink.put("logcluster_replication_uncommitted_records", sums.uncommitted)

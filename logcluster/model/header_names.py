@@ -21,3 +21,6 @@ NOT_BEFORE_HEADER: Final = "logcluster.not_before_ms"
 
 MESSAGE_ID_HEADER: Final = "logcluster.message_id"
 """The ID by which a record was de-duplicated when it was appended."""
+
+CUT_TIME_HEADER: Final = "logcluster.cut_time_ms"
+"""In a standby's journal: the time of its newest complete cut, in milliseconds since 1970, as decimal digits."""

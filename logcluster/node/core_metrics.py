@@ -19,6 +19,7 @@ from logcluster.metrics.node_sources import (
     tls_source,
 )
 from logcluster.metrics.quorum_sources import ControllerSource, collect_raft
+from logcluster.metrics.standby_sources import StandbySource
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
@@ -46,6 +47,9 @@ class CoreMetrics(Component):
         logs = LogSource(context.replicas, context.clock)
         metrics.before_scrape(logs.look)
         metrics.add(logs.collect)
+        standby = StandbySource(context.replicas, disk=context.disk, clock=context.clock)
+        metrics.before_scrape(standby.look)
+        metrics.add(standby.collect)
         partitions = PartitionSource(lambda: context.replicas.partitions, context.config.metrics)
         context.settings.watch(lambda current: current.metrics, partitions.reconfigure)
         metrics.add(partitions.collect)

@@ -98,6 +98,7 @@ class TopicRow:
     offline_partitions: int = 0
     under_replicated_partitions: int = 0
     leader_unreachable_partitions: int = 0
+    read_only: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -404,6 +405,7 @@ def _topic_row(before: Snapshot, after: Snapshot, facts: TopicFacts, unreachable
     return TopicRow(
         topic=facts.name,
         internal=facts.is_internal,
+        read_only=facts.is_read_only,
         partitions=len(facts.partitions),
         records_per_second=_sum_of_known(records),
         bytes_per_second=_sum_of_known(bytes_in),

@@ -13,7 +13,7 @@ from logcluster.apps.apply.spec import OPERATIONAL_KEYS, RESTORE_KEY, Kind, Spec
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
-from logcluster.model.internal_topics import SCHEMAS_TOPIC, is_internal
+from logcluster.model.internal_topics import SCHEMAS_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.routing.entries import NamedQueue
 
@@ -119,6 +119,8 @@ def _plan_extra_topics(plan: Plan, spec: Spec, state: State, *, prune: bool) -> 
             protection = "it holds the schemas of the schema registry"
         elif state.topic_configs.get(name, {}).get(RESTORE_KEY):
             protection = "it is being restored"
+        elif facts.is_read_only or name == STANDBY_JOURNAL_TOPIC:
+            protection = "it belongs to the standby"
         elif (Kind.TOPICS, name) in state.denied:
             protection = f"{state.caller.principal} may not read its settings"
         if prune and protection is None:

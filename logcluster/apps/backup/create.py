@@ -156,6 +156,11 @@ class _Backup:
         self._warnings += [
             f"topic {name!r} is not in the backup, because it is being restored" for name in cut.left_out
         ]
+        if any(topic.standby_source for topic in cut.topics):
+            self._warnings.append(
+                "the backup has topics of a standby, whose queue progress and schedules are not current until it is "
+                "promoted, and whose transactions may be incomplete; back up the primary cluster instead"
+            )
         await self._copy([copy for topic in cut.topics if not topic.is_compacted for copy in copies[topic.name]], meter)
         return self._manifest(cut, selected)
 

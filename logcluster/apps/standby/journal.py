@@ -22,6 +22,7 @@ from logcluster.client.client import Client
 from logcluster.client.fetching.stored_batches import FetchedBatches
 from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError, NotReady, OffsetOutOfRange, ProducerFenced, StandbyFenced
+from logcluster.model.header_names import CUT_TIME_HEADER
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.runtime.window import Window
@@ -160,7 +161,9 @@ class Journal:
             head = replace(self.head, reported_ms=self._context.clock.now_ms(), **changes)
             try:
                 async with self._heads.transaction() as transaction:
-                    written = await transaction.send(STANDBY_JOURNAL_TOPIC, encode_head(head), partition=HEADS)
+                    written = await transaction.send(
+                        STANDBY_JOURNAL_TOPIC, encode_head(head), partition=HEADS, headers=_headers_of(head)
+                    )
             except ProducerFenced as error:
                 raise StandbyFenced from error
             self.head = head
@@ -245,6 +248,11 @@ class BlobWriter(Window):
 
     async def _write(self, index: int, chunk: bytes) -> None:
         self.offsets[index] = await self._send(chunk)
+
+
+def _headers_of(head: Head) -> list[tuple[str, bytes]]:
+    """The brokers report the lag as a metric, also when the follower has died."""
+    return [(CUT_TIME_HEADER, b"%d" % head.seal.time_ms)] if head.seal is not None and head.is_following else []
 
 
 def _chunks_of(data: bytes) -> list[bytes]:

@@ -39,6 +39,7 @@ ConfigOption = Annotated[
     ),
 ]
 DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Show what would happen without changing anything.")]
+_READ_ONLY = "read-only: the topic belongs to a standby; see `logcluster standby status`"
 
 
 @command(topics, "create", example="logcluster topic create orders -p 6 -r 3 -c retention.ms=86400000")
@@ -126,6 +127,7 @@ async def describe(settings: Settings, name: NameArgument) -> None:
     summary = topic_row(facts)
     echo(
         f"{name}   {_shape(summary)}   id {summary['topic_id']}",
+        *([_READ_ONLY] if facts.is_read_only else []),
         "",
     )
     columns = ["partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "log_start_offset"]

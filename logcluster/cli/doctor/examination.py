@@ -130,6 +130,8 @@ class Examination:
         if any(partition.move for topic in newest.topics for partition in topic.partitions):
             visible.append(await self._moves(asked[0]))
         visible += await self._balancing(asked[0])
+        if read_only_count := sum(topic.is_read_only for topic in newest.topics):
+            visible.append(await self._standby(asked[0], read_only_count))
         visible.append(await self._transactions(brokers))
         visible += await self._all([self._work(asked[0], question) for question in QUESTIONS])
         return results + [self._qualified(check) for check in visible]
@@ -297,6 +299,13 @@ class Examination:
         """Report only work in progress. If there is no answer, the cluster is too old or other checks fail."""
         status, _ = await self._try(self._network.ask(endpoint, lambda client: client.admin.describe_balance()))
         return [] if status is None or status.is_idle else [balance(status)]
+
+    async def _standby(self, endpoint: Endpoint, topic_count: int) -> Check:
+        from logcluster.apps.standby import read_status
+        from logcluster.apps.standby.checking import CHECK_NAME, check_standby
+
+        status, problem = await self._try(self._network.ask(endpoint, read_status))
+        return not_checked(CHECK_NAME, problem) if status is None else check_standby(status, topic_count)
 
     async def _transactions(self, brokers: Sequence[BrokerFacts]) -> Check:
         """Check the open transactions. Every broker is queried, because each knows only those that it coordinates."""

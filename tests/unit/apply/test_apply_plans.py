@@ -167,6 +167,14 @@ def test_the_topic_of_the_schema_registry_is_never_pruned() -> None:
     assert "schema registry" in found.kept[0].protection
 
 
+def test_the_topics_and_the_setting_of_a_standby_are_never_pruned() -> None:
+    present = topics("__standby_journal", "declared", "undeclared")
+    present["undeclared"] = replace(present["undeclared"], is_read_only=True)
+    state = State(NODE, topics=present, topic_configs={"declared": {"standby.source": "east"}})
+
+    assert plan("topics: {declared: {}}", state, prune=True).changes == []
+
+
 def test_topics_that_are_never_pruned() -> None:
     state = State(
         NODE,

@@ -12,7 +12,7 @@ from logcluster.core.controller.rights_requests import CreateAcls, CreateUser, I
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import AclRecord, FeatureLevelRecord, UserRecord
-from logcluster.model.errors import InvalidRequest, Overloaded, UnsupportedVersion
+from logcluster.model.errors import ClusterAuthorizationFailed, InvalidRequest, Overloaded, UnsupportedVersion
 from logcluster.model.rights import (
     Acl,
     AclOperation,
@@ -109,3 +109,64 @@ def test_mqtt_acls_are_stored_only_from_feature_level_3(bench):
     with pytest.raises(UnsupportedVersion, match="MQTT"):
         older.do(ImportRights(acls=(acl,)))
     assert [type(result) for result in older.do(CreateAcls(acls=(acl, READ)))] == [UnsupportedVersion, type(None)]
+
+
+MIRRORED = replace(BACKUP, standby_source="east", principal="operator")
+
+
+@pytest.fixture
+def standby(bench):
+    """A cluster with a read-only topic, and without users."""
+    for broker_id in range(3):
+        bench.join(broker_id, feature_level_max=3, demands_proof_of_nodes=True)
+        bench.beat(broker_id, demands_proof_of_nodes=True)
+    bench.topic(**{"standby.source": "east"})
+    return bench
+
+
+def test_a_standby_replaces_and_removes_mirrored_rights(standby):
+    standby.do(CreateUser(name="operator", verifiers=password(b"operator")))
+    standby.do(MIRRORED)
+    first = rights_of(standby)
+    standby.do(MIRRORED)
+    assert rights_of(standby) is first
+
+    standby.do(replace(MIRRORED, users=(replace(ALICE, roles=()),), quotas=(BACKUP.quotas[0]._replace(value=5.0),)))
+    assert rights_of(standby).users["alice"] == replace(first.users["alice"], roles=())  # still logged in
+    assert list(rights_of(standby).quotas.values()) == [{"producer_byte_rate": 5.0}]
+    standby.do(replace(MIRRORED, users=(replace(ALICE, verifiers=password(b"new")),)))
+    assert rights_of(standby).users["alice"].credentials_epoch > first.users["alice"].credentials_epoch
+
+    removal = ImportRights(
+        standby_source="east",
+        principal="operator",
+        deleted_users=("alice", "root", "absent"),
+        deleted_acls=(READ,),
+        quotas=(BACKUP.quotas[0]._replace(value=None),),
+        unblocked_fingerprints=tuple(BACKUP.certificates),
+    )
+    with pytest.raises(InvalidRequest, match="only a standby"):
+        standby.do(replace(removal, standby_source=""))
+    standby.do(removal)
+    left = rights_of(standby)
+    assert list(left.users) == ["operator"]
+    assert not (left.acls or left.quotas or left.blocked_certificates)
+
+
+def test_mirrored_rights_cannot_lock_the_follower_out(standby):
+    with pytest.raises(InvalidRequest, match="lock its follower out"):
+        standby.do(MIRRORED)
+    standby.do(CreateUser(name="operator", verifiers=password(b"operator")))
+    standby.do(ALICE)
+    before = rights_of(standby).users["operator"]
+    with pytest.raises(ClusterAuthorizationFailed, match="super user"):
+        standby.do(replace(MIRRORED, principal="alice"))
+    namesake = CreateUser(name="operator", verifiers=password(b"source"))
+    assert standby.do(replace(MIRRORED, users=(namesake,))).kept_users == ("operator",)
+    standby.do(replace(MIRRORED, deleted_users=("operator",)))
+    assert rights_of(standby).users["operator"] == before
+
+
+def test_a_stale_follower_mirrors_no_rights(standby):
+    with pytest.raises(InvalidRequest, match="no topic has"):
+        standby.do(replace(MIRRORED, users=(), standby_source="east.old"))

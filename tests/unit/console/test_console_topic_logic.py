@@ -100,6 +100,7 @@ def test_what_is_shown_can_be_typed() -> None:
         (COMPACT, "delete.retention.ms", "1000", "Tombstones"),
         ({**COMPACT, "min.compaction.lag.ms": str(DAY)}, "min.compaction.lag.ms", "0", "instead of 1 day"),
         ({"restore.id": "a"}, "restore.id", "", "older than 7 days"),
+        ({"standby.source": "a"}, "standby.source", "", "older than 7 days"),
         ({"queue.group": "g"}, "queue.delete.finished", "true", "all queues have finished"),
         ({"queue.group": "g"}, "queue.length.max", "0", "beyond the queue's limit"),
         ({"queue.group": "g", "queue.message.ttl.ms": "1000"}, "queue.group", "other", "older than 1 second"),
@@ -118,6 +119,7 @@ def test_a_change_that_deletes_records_says_so(present: dict[str, str], key: str
         ("min.insync.replicas", "3", "rolling restart"),
         ("max.message.bytes", "1024", "larger than 1.0 KiB"),
         ("restore.id", "a", "neither read nor write"),
+        ("standby.source", "a", "queues and schedules pause"),
     ],
 )
 def test_a_change_that_weakens_or_interrupts_says_so(key: str, value: str, said: str) -> None:

@@ -47,6 +47,24 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are closed to clients by an unfinished restore"
           runbook: docs/reference/runbooks.md#logclusterrestoreunfinished
+      - alert: LogClusterStandbyFollowerStopped
+        expr: >-
+          sum by (cluster, namespace) (logcluster_partitions_standby) > 0
+          unless min by (cluster, namespace) (logcluster_standby_report_age_seconds) < 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No follower updates the {{ $value }} read-only partitions of the standby"
+          runbook: docs/reference/runbooks.md#logclusterstandbyfollowerstopped
+      - alert: LogClusterStandbyLagging
+        expr: >-
+          max by (cluster, namespace) (logcluster_standby_lag_seconds) > 60
+          and min by (cluster, namespace) (logcluster_standby_report_age_seconds) < 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby is {{ $value | humanizeDuration }} behind its source"
+          runbook: docs/reference/runbooks.md#logclusterstandbylagging
       - alert: LogClusterMoveStalled
         expr: sum by (cluster, namespace) (logcluster_moves_stalled) > 0
         for: 10m

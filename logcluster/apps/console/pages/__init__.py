@@ -11,6 +11,7 @@ _AREAS: Final[tuple[str, ...]] = (
     # The cluster
     "overview",
     "brokers",
+    "standby",
     # Topics
     "topics",
     "schedules",

@@ -31,6 +31,7 @@ _TITLES: Final = {
     "queues-stalled": "A queue is stalled",
     "queues-without-workers": "Jobs are waiting for workers",
     "dead-letters": "Dead letters await a decision",
+    "standby": "The standby is not up to date",
     "settings": "A setting is not in effect everywhere",
 }
 _HANDLED_HERE: Final = ("queues-", "dead-letters", "transactions-undecided")
@@ -139,6 +140,8 @@ def _link(check: Check, view: View) -> Link | None:
         return None
     if name.startswith("broker-"):
         return Link(f"View {check.subject}", ("brokers", check.subject.removeprefix("broker ")))
+    if name == "standby":
+        return Link("View standby", (name,))
     if name.startswith("transactions"):
         return Link("View transactions", ("transactions",))
     if name == "dead-letters":

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from logcluster.apps.console.pages.brokers import state_badge
 from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.pages.groups.labels import trend_badge
+from logcluster.apps.console.pages.standby import standby_checks
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.overview.refresh import is_denial
@@ -49,12 +50,14 @@ async def overview(ctx: Context) -> Response:
     view = observation.view
     topics = [topic for topic in view.topics if not topic.internal]
     is_first_run = not topics and observation.snapshot.rights.sees_all
+    standby = [] if observation.error else await standby_checks(ctx, view)
     return ctx.render(
         "overview/page.html",
         observation=observation,
         view=view,
         rights=observation.snapshot.rights,
-        health=health_of(observation.checks, view),
+        standby=standby,
+        health=health_of([*observation.checks, *standby], view),
         state_badge=state_badge,
         trend_badge=trend_badge,
         series=ctx.history.series,

@@ -18,7 +18,8 @@ from logcluster.broker.relay.consuming.messages import Operation
 from logcluster.broker.relay.consuming.roll_call import ROLL_CALL_MS
 from logcluster.broker.relay.consuming.subscribers import Listener
 from logcluster.broker.relay.ports import Consumer, ConsumerOptions, Fetcher, Receiver
-from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
+from logcluster.core.metadata.standby_topics import check_writable, standby_source_of
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError, QueueNotFound
 from logcluster.model.ids import Endpoint, TopicId
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
@@ -58,6 +59,7 @@ class DurableConsuming:
 
     async def consume(self, queue: NamedQueue, receiver: Receiver, options: ConsumerOptions) -> Consumer:
         """See `Consuming.consume`."""
+        check_writable(self._topic(queue))
         attachment = self._attachment(queue)
         holder = DurableHolder(attachment, next(self._numbers), options)
         attachment.holders[holder.id] = holder
@@ -79,13 +81,16 @@ class DurableConsuming:
 
     def fetcher(self, queue: NamedQueue) -> Fetcher:
         """See `Consuming.fetcher`."""
+        check_writable(self._topic(queue))
         attachment = self._attachment(queue)
         holder = DurableHolder(attachment, next(self._numbers))
         attachment.holders[holder.id] = holder
         return holder
 
     async def count(self, queue: NamedQueue, *, is_use: bool = False) -> QueueCounts:
-        """See `Consuming.count`."""
+        """See `Consuming.count`. The paused queue of a standby has nothing to deliver."""
+        if standby_source_of(self._topic(queue)):
+            return QueueCounts(ready_count=0, unacknowledged_count=0, consumer_count=0)
         attachment = self._attachment(queue)
         event = await attachment.call(attachment.request(Operation(kind=Operation.KIND_COUNT, is_use=is_use)))
         return QueueCounts(
@@ -96,9 +101,13 @@ class DurableConsuming:
 
     async def purge(self, queue: NamedQueue) -> int:
         """See `Consuming.purge`."""
+        check_writable(self._topic(queue))
         await self.count(queue)  # a purge is sent only once, so first wait for a leader that responds
         attachment = self._attachment(queue)
         return (await attachment.call(attachment.request(Operation(kind=Operation.KIND_PURGE)))).ready_count
+
+    def _topic(self, queue: NamedQueue) -> TopicImage | None:
+        return self._environment.loader.image.topic_by_name(queue.topic)
 
     # Attachments.
 

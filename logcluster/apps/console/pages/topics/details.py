@@ -57,5 +57,6 @@ async def overview(ctx: Context, topic: str) -> Response:
         readers_error=observed.error,
         reader_page=page_of(readers.rows if readers else [], ctx.query, size=READERS_PER_PAGE, parameter="readers"),
         history=ctx.history,
-        may_write=not facts.is_internal and await ctx.may(AclOperation.WRITE, ResourceType.TOPIC, topic),
+        may_write=not (facts.is_internal or facts.is_read_only)
+        and await ctx.may(AclOperation.WRITE, ResourceType.TOPIC, topic),
     )

@@ -55,9 +55,11 @@ def review_token(topic: TopicFacts, values: Mapping[str, str], key: str, value: 
 
 
 def _limits(config: TopicConfig) -> tuple[int | None, int | None]:
-    """The age and the size beyond which records are deleted. A restore suspends both."""
+    """The age and the size beyond which records are deleted. A restore or a standby suspends both."""
     return (
-        (config.retention_ms, config.retention_bytes) if config.is_deleted and not config.restore_id else (None, None)
+        (config.retention_ms, config.retention_bytes)
+        if config.is_deleted and not (config.restore_id or config.standby_source)
+        else (None, None)
     )
 
 
@@ -113,6 +115,11 @@ def _durability(before: TopicConfig, after: TopicConfig, topic: TopicFacts) -> I
         yield "The topic is no longer compacted, so the latest record of a key is no longer kept indefinitely."
     if before.restore_id and not after.restore_id:
         yield "Clients can use the topic again, although its restore may be incomplete."
+    if before.standby_source and not after.standby_source:
+        yield (
+            "The topic becomes writable without the source's queue progress and schedules, and can no longer follow "
+            "its source. Use `logcluster standby promote` instead."
+        )
 
 
 def _refusals(before: TopicConfig, after: TopicConfig, topic: TopicFacts) -> Iterator[str]:
@@ -129,6 +136,8 @@ def _refusals(before: TopicConfig, after: TopicConfig, topic: TopicFacts) -> Ite
         yield "Producers get an error while the queue is at its limit."
     if after.restore_id and not before.restore_id:
         yield "Clients can neither read nor write the topic until this setting is reset."
+    if after.standby_source and not before.standby_source:
+        yield "Producers get an error, and the topic's queues and schedules pause, until this setting is reset."
 
 
 def _uploads(config: TopicConfig) -> bool:
