@@ -133,6 +133,19 @@ properties:
       resources: *resources
       nodeSelector: *labels
       tolerations: *list
+  standby:
+    properties:
+      enabled: *flag
+      source: {type: string, pattern: "^((kafka://)?[^/@ ]+:[0-9]+)?$"}
+      sourceSecret: *secret
+      topics: {type: array, items: {type: string, minLength: 1}}
+      exclude: {type: array, items: {type: string, minLength: 1}}
+      passwordSecret: *secret
+      clientCertificateSecret: *secret
+      egress: *list
+      resources: *resources
+      nodeSelector: *labels
+      tolerations: *list
   tiering:
     properties:
       url: {type: string, pattern: "^((s3|gs|az)://[A-Za-z0-9._-]+(/[^/?#]+)*/?)?$"}

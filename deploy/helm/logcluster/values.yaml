@@ -224,6 +224,33 @@ schemaRegistry:
   nodeSelector: {}
   tolerations: []
 
+# Makes this cluster a standby of another: the Deployment NAME-standby runs `logcluster standby follow`. It needs an image
+# of 0.12.0 or newer. Disable it after a promotion.
+standby:
+  enabled: false
+  # The cluster to follow: HOST:PORT, or kafka://HOST:PORT for Apache Kafka.
+  source: ""
+  # For a source with TLS or users: a Secret that is mounted at /run/secrets/source. It has the key profiles.toml with a
+  # profile named "source", or client.properties for Kafka, and the files that these name.
+  sourceSecret: ""
+  # Names or shell patterns. With topics, only those are followed, and nothing cluster-wide.
+  topics: []
+  exclude: []
+  # Required with users: a Secret with the key "password". The chart creates the super user "standby" with it.
+  passwordSecret: ""
+  # With tls.clientAuth "required": a Secret with the follower's own tls.crt and tls.key.
+  clientCertificateSecret: ""
+  # NetworkPolicy rules that admit all brokers of the source. If empty, the follower may connect to any address.
+  egress: []
+  resources:
+    requests:
+      cpu: 500m
+      memory: 512Mi
+    limits:
+      memory: 2Gi
+  nodeSelector: {}
+  tolerations: []
+
 networkPolicy:
   enabled: true
   # The namespace whose pods may read metrics.

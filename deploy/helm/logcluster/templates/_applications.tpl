@@ -29,7 +29,8 @@ labels:
 
 {{/*
 The Deployment and the Service. Also takes values, replicas, port, https, environment, passwordSecret (of the user with
-the component's name) and certificate (a Secret).
+the component's name) and certificate (a Secret). An application that serves no clients takes args instead, and gets no
+Service. The Secret sourceSecret is mounted at /run/secrets/source.
 */}}
 {{- define "logcluster.application" -}}
 {{- $application := . }}
@@ -45,6 +46,10 @@ metadata:
   {{- include "logcluster.applicationMetadata" $application | nindent 2 }}
 spec:
   replicas: {{ $application.replicas }}
+  {{- with $application.strategy }}
+  strategy:
+    type: {{ . }}
+  {{- end }}
   selector:
     matchLabels:
       {{- $selector | nindent 6 }}
@@ -72,10 +77,11 @@ spec:
       containers:
         - name: {{ $component }}
           {{- include "logcluster.imageFields" . | nindent 10 }}
-          args: [{{ $component | quote }}]
+          args: {{ toJson (default (list $component) $application.args) }}
           env:
             - name: LOGCLUSTER_BOOTSTRAP
               value: {{ include "logcluster.name" . }}.{{ .Release.Namespace }}.svc:7070
+            {{- if not $application.args }}
             - name: {{ $prefix }}_HOST
               value: {{ dig "listeners" "host" "0.0.0.0" .Values.settings | quote }}
             - name: {{ $prefix }}_ALLOW_HOST
@@ -84,6 +90,7 @@ spec:
             # Without an Ingress, only pods that have full access to the brokers can reach it.
             - name: {{ $prefix }}_ALLOW_ANONYMOUS
               value: "true"
+            {{- end }}
             {{- end }}
             {{- range $variable, $value := $application.environment }}
             - name: {{ $variable }}
@@ -145,6 +152,11 @@ spec:
               mountPath: /etc/logcluster/tls
               readOnly: true
             {{- end }}
+            {{- if $application.sourceSecret }}
+            - name: source
+              mountPath: /run/secrets/source
+              readOnly: true
+            {{- end }}
       volumes:
         - name: tmp
           emptyDir:
@@ -170,6 +182,13 @@ spec:
             secretName: {{ . | quote }}
             defaultMode: 288 # 0440
         {{- end }}
+        {{- with $application.sourceSecret }}
+        - name: source
+          secret:
+            secretName: {{ . | quote }}
+            defaultMode: 288 # 0440
+        {{- end }}
+{{- if not $application.args }}
 ---
 apiVersion: v1
 kind: Service
@@ -182,6 +201,7 @@ spec:
     - name: {{ ternary "https" "http" $application.https }}
       port: {{ $application.port }}
       targetPort: {{ $component }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -95,7 +95,7 @@
 {{- fail "Raising brokers.processes renumbers the node ports, which are in use. Upgrade with external.type=none first." -}}
 {{- end -}}
 {{- /* Otherwise the pods would restart, and reject every client, before the hook misses the password. */ -}}
-{{- range list $.Values.admin.passwordSecret $.Values.tls.existingSecret $.Values.clusterSecret.existingSecret ($.Values.tiering).credentialsSecret (include "logcluster.consoleHistorySecret" $) (include "logcluster.registryPasswordSecret" $) | compact -}}
+{{- range list $.Values.admin.passwordSecret $.Values.tls.existingSecret $.Values.clusterSecret.existingSecret ($.Values.tiering).credentialsSecret (include "logcluster.consoleHistorySecret" $) (include "logcluster.registryPasswordSecret" $) (include "logcluster.standbyPasswordSecret" $) | compact -}}
 {{- if not (lookup "v1" "Secret" $.Release.Namespace .) -}}
 {{- fail (printf "The Secret %s does not exist in the namespace %s. Create it before the upgrade." . $.Release.Namespace) -}}
 {{- end -}}

@@ -15,6 +15,9 @@
 {{- $acl := dict "principal" "registry" "operations" (list "all") "topics" (list "_schemas") "transactional_ids" (list "_schemas") }}
 {{- $_ := set $own "acls" (append (default list $own.acls) $acl) }}
 {{- end }}
+{{- with and $own.users (include "logcluster.standbyPasswordSecret" .) }}
+{{- $_ := set $own.users "standby" (dict "password_secret" . "super_user" true) }}
+{{- end }}
 {{- $declared := omit (deepCopy .Values.apply) "prune" }}
 {{- /* A pruned kind must list the chart's own objects too. */}}
 {{- if hasKey $declared "users" }}
