@@ -7,7 +7,7 @@ back.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from logcluster.apps.backup.archive import Archive, CompactSet
@@ -103,13 +103,18 @@ class PartitionCopy:
             end = answer.epoch_end
             return bool(end.leader_epoch == earlier.last_epoch and end.end_offset >= earlier.end_offset)
 
-        if earlier.last_epoch < 0:
+        if earlier.last_epoch < 0 or not await leader.ask(send):
             return False
-        if await leader.ask(send):
+        if (await self.tier_store.describe(leader)).remote is None:
             return True
-        # A leader forgets the epochs of the records that have left its disk.
-        last = await TieredPartition(self.tier_store, leader, self.end_offset).header_at(earlier.end_offset - 1)
-        return last is not None and (last.leader_epoch, last.next_offset) == (earlier.last_epoch, earlier.end_offset)
+        # A leader forgets the epochs of records that have left its disk, and then confirms any. Their batches know.
+        until_then = replace(self, end_offset=earlier.end_offset)
+        tiered = TieredPartition(self.tier_store, leader, earlier.end_offset)
+        try:
+            last = await until_then._next(tiered, earlier.end_offset - 1, -1)
+        except BackupRefused:
+            return False
+        return isinstance(last, Fetched) and last.last_epoch == earlier.last_epoch
 
     async def run(self, files: FileWriter, meter: Meter) -> StoredPartition:
         """Copy what is new. `start_offset` moves if retention or a deletion removes records before they are copied."""
@@ -119,10 +124,7 @@ class PartitionCopy:
         parts: list[Buffer] = []
         tiered = TieredPartition(self.tier_store, self.leader, self.end_offset)
         while offset < self.end_offset:
-            stored = await tiered.read(offset)
-            fetched = (
-                await self._fetch(offset, last_epoch) if stored is None else self._check(stored, offset, last_epoch)
-            )
+            fetched = await self._next(tiered, offset, last_epoch)
             if isinstance(fetched, int) or (fetched.has_gaps and self.earlier is not None):
                 if isinstance(fetched, int):
                     # What was copied must go too: the abort marker of its last records may have been deleted.
@@ -140,6 +142,11 @@ class PartitionCopy:
             meter.add(max(0, offset - counted_offset), len(fetched.data))
             counted_offset = max(offset, counted_offset)
         return StoredPartition(self.start_offset, self.end_offset, last_epoch, self.leader_epoch, await chunks.finish())
+
+    async def _next(self, tiered: TieredPartition, offset: int, last_epoch: int) -> Fetched | int:
+        """As `_fetch`, but from the object store if possible."""
+        stored = await tiered.read(offset)
+        return await self._fetch(offset, last_epoch) if stored is None else self._check(stored, offset, last_epoch)
 
     async def _fetch(self, offset: int, last_epoch: int) -> Fetched | int:
         """Fetch the next batches; or return the log start offset, if that has passed `offset`."""

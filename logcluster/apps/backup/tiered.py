@@ -23,7 +23,7 @@ from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.objects.opening import open_object_store
 from logcluster.objects.remote_partition import RemotePartition
 from logcluster.objects.store import ObjectStore
-from logcluster.record.header import BatchHeader, iterate_headers
+from logcluster.record.header import iterate_headers
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
@@ -118,19 +118,15 @@ class TieredPartition:
         """Some batches, from the one that has `offset`. None if the caller must ask the brokers."""
         blocks = self._blocks
         if not (blocks and blocks[0][0].base_offset <= offset < blocks[0][0].next_offset):
-            loaded = await self._load_current(offset, READ_AHEAD_BYTES)
+            loaded = await self._load_current(offset)
             if loaded is None:
                 return None
             blocks = self._blocks = deque(loaded)
         _, data = blocks.popleft()
-        return memoryview(data)[_find_batch(data, offset)[0] :]
+        first = next(position for position, header in iterate_headers(data) if header.next_offset > offset)
+        return memoryview(data)[first:]
 
-    async def header_at(self, offset: int) -> BatchHeader | None:
-        """The header of the batch that has `offset`, if it can be read from the store."""
-        loaded = await self._load_current(offset, 0)
-        return None if loaded is None else _find_batch(loaded[0][1], offset)[1]
-
-    async def _load_current(self, offset: int, size_bytes: int) -> list[_Loaded] | None:
+    async def _load_current(self, offset: int) -> list[_Loaded] | None:
         """As `_load`, by the current manifest. None if the store lacks the offset, or cannot be read."""
         if self._is_over:
             return None
@@ -144,7 +140,7 @@ class TieredPartition:
             if folder is None:
                 break
             try:
-                return await self._load(folder, manifest, offset, size_bytes)
+                return await self._load(folder, manifest, offset)
             except LogClusterError as error:
                 failures[manifest] = failures.get(manifest, 0) + 1
                 if failures[manifest] >= ATTEMPTS_MAX or len(failures) > ATTEMPTS_MAX:
@@ -162,11 +158,11 @@ class TieredPartition:
         else:
             self._store.give_up(error)
 
-    async def _load(self, folder: RemotePartition, manifest: str, offset: int, size_bytes: int) -> list[_Loaded]:
-        """Read the block that has `offset`, and further ones of its segment until there are `size_bytes`."""
+    async def _load(self, folder: RemotePartition, manifest: str, offset: int) -> list[_Loaded]:
+        """Read the block that has `offset`, and further ones of its segment up to `READ_AHEAD_BYTES`."""
         segment = await self._segment_at(folder, manifest, offset)
         entries = [entry for entry in await folder.index(segment) if entry.next_offset > offset]
-        end_position = entries[0].position + size_bytes
+        end_position = entries[0].position + READ_AHEAD_BYTES
         entries[1:] = [one for one in entries[1:] if one.position < end_position and one.base_offset < self._end_offset]
         loaded: dict[BlockEntry, bytes] = {}
 
@@ -187,8 +183,3 @@ class TieredPartition:
             if not extent.is_page:
                 return extent
             name = extent.name
-
-
-def _find_batch(data: bytes, offset: int) -> tuple[int, BatchHeader]:
-    """The position and header of the first batch of a block that ends after `offset`."""
-    return next(found for found in iterate_headers(data) if found[1].next_offset > offset)
