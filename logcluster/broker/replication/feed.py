@@ -25,6 +25,7 @@ from itertools import islice
 from typing import Final
 
 from logcluster.broker.replication.copier import Copier
+from logcluster.broker.replication.copy_start import copy_start
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
@@ -36,6 +37,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     NotLeaderOrFollower,
+    NotReady,
     OffsetOutOfRange,
     StorageFailure,
 )
@@ -335,7 +337,13 @@ class ReplicaFeed:
             self._respond(pb.PartitionData(handle=handle, diverging_epoch=point))
             return
         is_empty = not request.HasField("last_epoch")
-        start_offset = _copy_start(leadership, self.follower_id, fetch_offset, is_empty=is_empty)
+        start_offset = copy_start(
+            leadership, self.follower_id, self.follower_broker_epoch, fetch_offset, is_empty=is_empty
+        )
+        if start_offset is None:
+            waiting = NotReady("the follower has not yet shown that it can read the object store")
+            self._respond(pb.PartitionData(handle=handle, error=error_detail(waiting)))
+            return
         # Leader epochs cannot verify records below the local log. In a tiered partition, they could still be read.
         is_unverified = not is_empty and fetch_offset == log.log_start_offset and leadership.replica.is_tiered
         if is_unverified or not start_offset <= fetch_offset <= log.log_end_offset:
@@ -574,15 +582,6 @@ def _news(subscription: FeedSubscription, data: bytes) -> PartitionNews:
     subscription.sent_high_watermark = high_watermark = replica.high_watermark
     subscription.sent_log_start = log_start_offset = log.log_start_offset
     return subscription.handle, data, high_watermark, log_start_offset, log.log_end_offset
-
-
-def _copy_start(leadership: Leadership, follower_id: int, fetch_offset: int, *, is_empty: bool) -> int:
-    """The lowest offset from which a follower may copy. One that starts from nothing skips what is uploaded."""
-    replica, tier = leadership.replica, leadership.tier
-    local_offset = replica.log.log_start_offset
-    if (is_empty or fetch_offset < local_offset) and tier is not None and tier.may_skip_uploaded(follower_id):
-        return max(local_offset, min(replica.remote.end_offset, replica.last_stable_offset))
-    return local_offset
 
 
 def _refusal(handle: int, replica: Replica, error: LogClusterError, start_offset: int = 0) -> pb.PartitionData:

@@ -83,6 +83,9 @@ class LeaderTier(StateMachine, Protocol):
     def may_skip_uploaded(self, follower_id: int) -> bool:
         """Whether this follower can rely on the object store for the uploaded records."""
 
+    def awaits_confirmation(self, follower_id: int, broker_epoch: int) -> bool:
+        """Whether a follower that may not skip yet should ask again. True only briefly for each of its processes."""
+
 
 class RemoteReads(Protocol):
     """Reads records from the object store. Its methods raise `RemoteStorageUnavailable` or `RemoteDataDamaged`."""

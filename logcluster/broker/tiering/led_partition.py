@@ -24,6 +24,8 @@ RETRY_MS_MIN: Final = 250
 RETRY_MS_MAX: Final = 5_000
 START_COMMIT_PAUSE_MS: Final = 200
 """A queue may delete finished records continuously, and each commit is an entry of the metadata log."""
+CONFIRMATION_WAIT_MS: Final = 3_000
+"""How long an empty follower waits for the check of its store, before it copies the whole local log instead."""
 
 
 class LedPartition:
@@ -39,6 +41,7 @@ class LedPartition:
         self._start_task: asyncio.Task[Any] | None = None
         self._is_failing = False
         self._active_base_offset = -1
+        self._confirmation_deadlines_ms: dict[tuple[int, int], int] = {}
 
     def on_high_watermark(self, high_watermark: int) -> None:
         active = self._replica.log.files.segments.active
@@ -54,6 +57,14 @@ class LedPartition:
 
     def may_skip_uploaded(self, follower_id: int) -> bool:
         return self._relies_on_store and not self._is_failing and self._services.sharing.is_shared_with(follower_id)
+
+    def awaits_confirmation(self, follower_id: int, broker_epoch: int) -> bool:
+        if not self._relies_on_store or self._is_failing:
+            return False
+        now_ms = self._clock.monotonic_ms()
+        return now_ms < self._confirmation_deadlines_ms.setdefault(
+            (follower_id, broker_epoch), now_ms + CONFIRMATION_WAIT_MS
+        )
 
     @property
     def _relies_on_store(self) -> bool:

@@ -6,6 +6,7 @@ from support.sim.backups import log_of, play
 from support.sim.tiered_cluster import TIERED, play_tiered, values
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.broker.tiering.led_partition import CONFIRMATION_WAIT_MS
 from logcluster.model.errors import BackupRefused, InvalidConfig
 
 COUNT = 61
@@ -42,19 +43,54 @@ def test_a_move_copies_only_what_is_not_uploaded(local_retention_bytes):
     play_tiered(script, brokers=2)
 
 
-def test_an_emptied_broker_copies_only_the_local_tail():
+async def copy_after_wipe(cluster, node_id, end_offset=COUNT):
+    """Empty a broker. Return its new log, and how long the copy took after it became active."""
+    emptied = cluster.world.nodes[node_id]
+    emptied.crash()
+    emptied.wipe()
+    emptied.start()
+    await cluster.wait(lambda: emptied.is_active, "the start")
+    clock = cluster.leader.clock
+    active_ms = clock.monotonic_ms()
+    await cluster.wait(lambda: cluster.partition_on(emptied).log.log_end_offset == end_offset, "the copy")
+    return cluster.partition_on(emptied).log, clock.monotonic_ms() - active_ms
+
+
+@pytest.mark.parametrize("local_retention_bytes", [0, -1])
+def test_an_emptied_broker_copies_only_what_is_not_uploaded(local_retention_bytes):
     async def script(cluster):
-        await uploaded(cluster, [0, 3], 0)
-        emptied = cluster.world.nodes[3]
-        emptied.crash()
-        emptied.wipe()
-        emptied.start()
-        await cluster.wait(
-            lambda: emptied.is_active and cluster.partition_on(emptied).log.log_end_offset == COUNT, "the copy"
-        )
+        await uploaded(cluster, [0, 3], local_retention_bytes)
+        for _ in range(2):  # each process is waited for
+            log, _ = await copy_after_wipe(cluster, 3)
+            assert log.log_start_offset == COUNT - 1
+            await cluster.world.sleep_ms(CONFIRMATION_WAIT_MS)
         await cluster.wait(lambda: len(cluster.partition_on(cluster.leader_node()).leader.in_sync_replicas) == 2)
         await cluster.client.admin.wait_for_moves(await cluster.client.admin.move_partitions({("t", 0): [3]}))
         await check_tail_and_reads(cluster, 3)
+
+    play_tiered(script, brokers=4)
+
+
+def test_an_emptied_broker_that_cannot_reach_the_store_soon_copies_the_whole_local_log():
+    async def script(cluster):
+        await uploaded(cluster, [0, 3], -1)
+        with cluster.outage("down", 3):
+            log, duration_ms = await copy_after_wipe(cluster, 3)
+        assert log.log_start_offset == 0
+        assert duration_ms < CONFIRMATION_WAIT_MS + 1_000
+
+    play_tiered(script, brokers=4)
+
+
+def test_an_emptied_broker_does_not_wait_while_the_uploads_fail():
+    async def script(cluster):
+        await uploaded(cluster, [0, 3], -1)
+        with cluster.outage("down"):
+            await cluster.send(values(4, COUNT))
+            await cluster.wait(lambda: cluster.partition_on(cluster.leader_node()).leadership.tier._is_failing)
+            log, duration_ms = await copy_after_wipe(cluster, 3, COUNT + 4)
+        assert log.log_start_offset == 0
+        assert duration_ms < CONFIRMATION_WAIT_MS / 2
 
     play_tiered(script, brokers=4)
 
