@@ -76,7 +76,7 @@ async def follow(  # noqa: PLR0913 - one argument for each option
     yes: Annotated[bool, typer.Option("-y", "--yes", help="Do not ask before --recopy deletes topics.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Copy another cluster into this one continuously, at the same offsets.
+    """Copy another cluster continuously, at the same offsets.
 
     The global --bootstrap or --profile names the standby. Its copies are read-only until `logcluster standby promote`.
     A new follower replaces a running one. Patterns are names or shell patterns, and may be separated by commas.
@@ -122,7 +122,7 @@ async def status(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show how far the standby is behind its source, and why it does not advance.
+    """Show the lag of the standby, and what holds it up.
 
     Needs neither the source nor a running follower. Exits with code 3 if the cluster has never been a standby.
     """

@@ -236,6 +236,7 @@ def test_an_interrupted_promotion_is_repeated_without_touching_open_topics(monke
             patch.setattr(promoting, "alter_topic", open_only_a)
             await west.promote()
         await west.admin.groups.alter_offsets("g", {("a", 0): 2})
+        interrupt(monkeypatch, promoting._Promoter, "_import_state")  # it must not be called again
         await west.promote()
         assert await west.offsets("g") == {("a", 0): 2}
         assert await west.overrides("b") == {}

@@ -20,6 +20,8 @@ from logcluster.model import (
 )
 from logcluster.model.errors import ERRORS_BY_CODE, LogClusterError, NotEnoughReplicas, UnknownServerError
 from logcluster.model.routing import errors as routing_errors
+from logcluster.model.standby import errors as standby_errors
+from logcluster.model.tiering import errors as tiering_errors
 
 
 def concrete_errors() -> list[type[LogClusterError]]:
@@ -33,6 +35,8 @@ def concrete_errors() -> list[type[LogClusterError]]:
         queue_errors,
         routing_errors,
         rights_errors,
+        standby_errors,
+        tiering_errors,
         transaction_errors,
     )
     modules = {module.__name__ for module in shared}
