@@ -144,14 +144,14 @@ class Follower:
     async def attend(self, work: Coroutine[Any, Any, Result]) -> Result:
         """Do the work while reporting to the journal, and record its end there. A fence cancels it."""
         try:
-            return await _first(work, self._run_reports())
+            return await _first(work, self._run_reports)
         finally:
             statuses = self._statuses()
             await self.stop_copying()
             stage = "following" if self._journal.head.is_following else self._journal.head.stage
             farewell = self._journal.write(is_stopped=True, stage=stage, problem=self._problem, **statuses)
             with suppress(LogClusterError):
-                await _first(farewell, self._clock.sleep_ms(FAREWELL_MS))
+                await _first(farewell, lambda: self._clock.sleep_ms(FAREWELL_MS))
 
     async def run(self) -> None:
         """Copy cuts until an error occurs that waiting cannot cure."""
@@ -230,10 +230,10 @@ class Follower:
             self._on_status(status_of(replace(self._journal.head, problem=self._problem), self._clock.now_ms()))
 
 
-async def _first(work: Coroutine[Any, Any, Result], other: Coroutine[Any, Any, Any]) -> Result:
+async def _first(work: Coroutine[Any, Any, Result], other: Callable[[], Coroutine[Any, Any, Any]]) -> Result:
     """Return the outcome of whichever ends first, and cancel the other."""
     async with TaskScope("standby", on_fault=lambda _name, _error: None) as scope:
-        tasks = scope.spawn(work, name="work"), scope.spawn(other, name="other")
+        tasks = scope.spawn(work, name="work"), scope.spawn(other(), name="other")
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         result: Result = next(task for task in tasks if task.done()).result()
         return result
