@@ -127,7 +127,8 @@ class RemoteWriter:
         if not segments:
             return
         failpoint("tiering.after_upload")
-        start_offset = base.start_offset if manifest else segments[0].base_offset
+        # The upload may have skipped hidden records, whose deletion must then be committed with it.
+        start_offset = replica.hidden_offset if manifest else segments[0].base_offset
         await self._replace_manifest(base, revision, (*manifest, *segments), start_offset=start_offset, dropped=[])
         status.uploaded_bytes += size_bytes
         status.uploaded_segment_count += len(segments)
