@@ -52,7 +52,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "remote-record-lost": "a record leaves the replicas only if it is in committed objects, deleted or expired",
         "store-not-shared": "a leader deletes uploaded records only if its in-sync replicas can read the store",
         "undecided-records-uploaded": "nothing at or above the last stable offset is uploaded",
-        "remote-object-missing": "every object that a committed manifest lists exists",
+        "remote-object-missing": "no object is missing that a committed manifest lists, or that a later one may list",
         "remote-log-mismatch": "a committed manifest lists exactly the committed batches, without a gap or an overlap",
         "commit-by-deposed-leader": "only the current leader of a partition commits a manifest",
         "start-offset-regression": "the committed start offset never decreases, and includes acknowledged deletions",

@@ -281,8 +281,13 @@ class RemoteLogs:
 
     def on_deleted(self, node_id: int, name: str) -> None:
         tracked = self._by_folder.get(name.rpartition("/")[0])
-        if tracked is not None and name in tracked.listed:
+        facts = parse_name(name.rpartition("/")[2])
+        if tracked is None or facts is None:
+            return
+        if name in tracked.listed:
             self.report("remote-object-missing", tracked, f"node-{node_id} deleted {name}, which is committed")
+        elif facts.revision > tracked.remote.revision and facts.leader_epoch >= max(tracked.start_by_epoch):
+            self.report("remote-object-missing", tracked, f"node-{node_id} deleted {name}, which may yet be committed")
 
     # -- acknowledged deletions -----------------------------------------------------------------------------------
 

@@ -69,9 +69,9 @@ class ColdReader(Actor):
             self._check_start(tracked, offset or 0)
         elif way < 0.6:
             offset = await self._find_time(stubs, tracked)
-        else:  # near the end of the store, a read races with the deletion of local segments
-            near = max(0, tracked.remote.end_offset - self.rng.randint(0, 10))
-            offset = self.rng.choice((near, self.rng.randint(0, end_offset)))
+        else:  # at the local start, a read races with the deletion of local segments
+            local_offset = max(tracked.local_start_by_epoch.values(), default=0)
+            offset = self.rng.choice((local_offset, self.rng.randint(0, end_offset)))
         for _ in range(self.rng.randint(1, FETCHES_MAX)):
             if offset is None or offset >= end_offset or self.is_stopping:
                 return

@@ -69,8 +69,8 @@ class TieringAdmin(AdministeringActor):
         self, world: World, ledger: Ledger, rng: random.Random, on_deleted: Callable[[KeyState, int], None]
     ) -> None:
         weights = {
-            "create_topic": rng.choice((0, 1)),
-            "delete_topic": rng.choice((0, 1)),
+            "create_topic": rng.choice((0, 2, 2)),
+            "delete_topic": 1,
             "delete_records": rng.choice((1, 3)),
             "elect_leaders": rng.choice((0, 1)),
             "switch": rng.choice((0, 1, 3)),
