@@ -153,7 +153,7 @@ def servicers(access: Access) -> dict[str, Any]:
         "LeaseService": LeaseServicer(
             LeaseRequests(beyond, image=beyond, access=access, quotas=beyond, storage=beyond), turns=LoopBudget()
         ),
-        "BackupStateService": BackupStateServicer(BackupStateRequests(beyond, beyond, beyond, access=access)),
+        "BackupStateService": BackupStateServicer(BackupStateRequests(beyond, beyond, beyond, beyond, access=access)),
         "MqttService": MqttServicer(MqttAdminRequests(beyond, beyond, access=access)),
         "RestoreService": RestoreServicer(RestoreRequests(beyond, access=access)),
         "RoutingService": RoutingServicer(
