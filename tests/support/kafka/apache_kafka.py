@@ -22,6 +22,7 @@ SETTINGS = {
     "controller.listener.names": "CONTROLLER",
     "group.initial.rebalance.delay.ms": 0,
     "inter.broker.listener.name": "PLAINTEXT",
+    "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL",
     "log.cleaner.dedupe.buffer.size": 2 << 20,
     "offsets.topic.num.partitions": 1,
     "offsets.topic.replication.factor": 1,

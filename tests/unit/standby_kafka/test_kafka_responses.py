@@ -155,8 +155,9 @@ async def test_a_kafka_topic_counts_as_deleted_only_if_the_brokers_say_so(kafka,
     await cut(source)
     kafka.topics, kafka.named_topics = [], [topic(code=code)]
     with pytest.raises(error, match="orders"):
-        await cut(source)
+        await source.confirm_deleted(["orders"])
     kafka.named_topics = [topic(code=3)]
+    await source.confirm_deleted(["orders"])
     found, _ = await cut(source)
     assert found.topics == () and "no topic to follow" in found.warnings[0]
 

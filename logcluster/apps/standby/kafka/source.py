@@ -43,7 +43,6 @@ class KafkaSource:
         self._clock = SystemClock()
         self._generator = SystemEntropy().stream("kafka-source")
         self._reader = BatchReader(cluster, self._clock)
-        self._topic_names: set[str] = set()
         self._settings: dict[bytes, TranslatedSettings] = {}
         self._settings_expire_ms = 0
         self._commit_times_ms: dict[GroupOffset, int] = {}
@@ -56,7 +55,7 @@ class KafkaSource:
         return self._cluster.cluster_id
 
     async def confirm_deleted(self, topics: Sequence[str]) -> None:
-        """See `Source.confirm_deleted`."""
+        """Raise unless every broker denies that these topics exist."""
         await self._cluster.confirm_deleted(topics)
 
     def leader_id(self, partition: SourcePartition) -> int | None:
@@ -115,13 +114,8 @@ class KafkaSource:
 
     async def _topics(self) -> list[KafkaTopic]:
         await self._cluster.refresh()
-        topics = {
-            name: topic for name, topic in self._cluster.topics.items() if self._selects(name) and not is_internal(name)
-        }
-        if missing := self._topic_names - topics.keys():
-            await self._cluster.confirm_deleted(sorted(missing))  # the follower deletes their copies
-        self._topic_names = set(topics)
-        return [topics[name] for name in sorted(topics)]
+        topics = sorted(self._cluster.topics.items())
+        return [topic for name, topic in topics if self._selects(name) and not is_internal(name)]
 
     async def _translated_settings(self, topics: Sequence[KafkaTopic]) -> Mapping[bytes, TranslatedSettings]:
         now_ms = self._clock.monotonic_ms()
