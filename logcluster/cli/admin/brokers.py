@@ -293,7 +293,8 @@ async def _broker_warnings(client: Client, *, timeout_ms: int) -> list[str]:
     async def ask(broker_id: int) -> list[str]:
         with suppress(LogClusterError, TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
-                return [f"{broker_id} ({one.message})" for one in (await client.admin.node_status(broker_id)).warnings]
+                status = await client.admin.node_status(broker_id)
+            return [f"broker {broker_id}: {warning.message}" for warning in status.warnings]
         return []
 
     brokers = (await client.admin.describe_cluster()).brokers
@@ -322,7 +323,7 @@ def _what_is_wrong(health: dict[str, object]) -> str:
         ("under_replicated", "partitions", "under-replicated partitions"),
         ("missing_voters", "", "missing quorum voters"),
         ("stalled_queues", "", "stalled queues"),
-        ("broker_warnings", "", "brokers with problems"),
+        ("broker_warnings", "", "reported problems"),
     ):
         found = health.get(name)
         if isinstance(found, list) and found:
