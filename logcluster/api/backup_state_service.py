@@ -103,6 +103,13 @@ class BackupStateServicer(backup_state_pb2_grpc.BackupStateServiceServicer):
         )
         return pb.ClearStateResponse()
 
+    async def FindDeletedTopics(  # noqa: N802
+        self, request: pb.FindDeletedTopicsRequest, context: Context
+    ) -> pb.FindDeletedTopicsResponse:
+        return pb.FindDeletedTopicsResponse(
+            topic_ids=self._requests.find_deleted(caller_of(context), request.topic_ids)
+        )
+
     async def ExportCloudQueues(  # noqa: N802
         self, request: pb.ExportCloudQueuesRequest, context: Context
     ) -> pb.ExportCloudQueuesResponse:

@@ -124,6 +124,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ImportState": Operation.ALTER_CLUSTER,
         "ExportCloudQueues": Operation.ALTER_CLUSTER,
         "ClearState": Operation.ALTER_CLUSTER,
+        "FindDeletedTopics": Operation.ALTER_CLUSTER,
         "ImportCloudQueue": Operation.ALTER_CLUSTER,
     },
     "logcluster.internal.v1.NodeService": {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +15,7 @@ from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.standby.source import Fetched, SourceCut, SourcePartition, Wanted
 from logcluster.apps.standby.topics import alter_topic
+from logcluster.apps.standby.tracks import vanished
 from logcluster.client.client import Client
 from logcluster.client.connections import call
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
@@ -29,6 +30,7 @@ from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.runtime.window import for_each
 from logcluster.wire.fetch_answers import FetchedPart
 from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import FindDeletedTopicsRequest
 from logcluster.wire.status import error_from_detail
 
 PARTITION_SIZE_BYTES: Final = 2 << 20
@@ -73,8 +75,18 @@ class ClusterSource:
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
         return SourceCut(cut.topics, tuple(warnings))
 
-    async def confirm_deleted(self, topics: Sequence[str]) -> None:
-        """A cut has every topic, whatever the ACLs say."""
+    async def confirm_deleted(self, topics: Mapping[str, bytes], *, are_all: bool) -> None:
+        """Require a committed deletion. Any broker may be the only one that has heard of it yet."""
+        unconfirmed = dict(topics)
+        for broker in await self._client.admin.list_brokers():
+            if unconfirmed and broker.state != "fenced":
+                stubs = self._context.connections.stubs(broker.broker_id)
+                request = FindDeletedTopicsRequest(topic_ids=unconfirmed.values())
+                response = await call(stubs.backup_state.FindDeletedTopics, request, timeout_ms=CUT_TIMEOUT_MS)
+                deleted = set(response.topic_ids)
+                unconfirmed = {name: topic_id for name, topic_id in unconfirmed.items() if topic_id not in deleted}
+        if unconfirmed:
+            raise vanished(list(unconfirmed))
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """See `Source.leader_id`."""

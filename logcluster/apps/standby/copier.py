@@ -88,6 +88,7 @@ class Copier:
         self._client = client
         self._context = client._open()
         self._source = source
+        self._recopy = recopy
         self._journal = journal
         self._requests = append_window()
         self._stream = Stream(source, self._context.clock, self._requests, journal.writer())
@@ -152,8 +153,8 @@ class Copier:
             cut = await self._source.cut(state.write)
             source_id = await self._source.cluster_id()
             names = {topic.name for topic in cut.topics}
-            if missing := [name for name in head.links if name not in names and head.options.selects(name)]:
-                await self._source.confirm_deleted(missing)
+            if source_id == head.source_id:
+                await self._confirm_deletions(cut)
         except LogClusterError as error:
             await self._journal.write()  # raises if the standby was the cause
             raise SourceFailed(error) from error
@@ -163,6 +164,18 @@ class Copier:
         unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
         self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
         return cut
+
+    async def _confirm_deletions(self, cut: SourceCut) -> None:
+        """A source that has lost its disks returns with the same cluster ID, and without its topics."""
+        head, present = self._journal.head, {topic.topic_id.hex() for topic in cut.topics}
+        followed = {name: link.source_id for name, link in head.links.items() if head.options.selects(name)}
+        missing = {
+            name: bytes.fromhex(topic_id)
+            for name, topic_id in followed.items()
+            if topic_id not in present and not matches(name, self._recopy)
+        }
+        if missing:
+            await self._source.confirm_deleted(missing, are_all=len(missing) == len(followed))
 
     async def _open(self, partitions: Sequence[SourcePartition], is_consistent: bool) -> None:
         """Add flows. Their logs first receive what an earlier follower has sealed but not applied."""

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.standby.head import Head, Link
-from logcluster.apps.standby.tracks import diverged
+from logcluster.apps.standby.tracks import diverged, vanished
 from logcluster.apps.standby.values import matches
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import StandbyRefused
@@ -43,7 +43,7 @@ def plan_topics(
 
     Raises:
         StandbyDiverged: a topic cannot be continued.
-        StandbyRefused: the source is a standby of this cluster.
+        StandbyRefused: the source is a standby of this cluster, or has none of its topics.
     """
     dropped = {name: one for name, one in head.dropped.items() if name in existing and existing[name].topic_id == one}
     remaining = {name: one for name, one in existing.items() if name not in dropped}
@@ -54,6 +54,10 @@ def plan_topics(
     }
     source_ids = {topic.topic_id.hex() for topic in topics}
     source_names = {topic.name for topic in topics}
+    copies = [name for name, one in remaining.items() if one.standby_source == head.source_id]
+    unproved = [name for name in copies if head.options.selects(name) and not matches(name, recopy)]
+    if unproved and not links and source_names.isdisjoint(copies):
+        raise vanished(unproved)  # without links, the source cannot be asked whether it deleted them
     for name, one in list(remaining.items()):
         # A demoted primary has no links yet, and a follower may have died before it could record one.
         is_in_source = links[name].source_id in source_ids if name in links else name in source_names

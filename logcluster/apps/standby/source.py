@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from logcluster.apps.backup.cut import CutTopic
@@ -84,8 +84,12 @@ class Source(Protocol):
         `write_offsets`.
         """
 
-    async def confirm_deleted(self, topics: Sequence[str]) -> None:
-        """Raise unless these topics, which a cut lacked, are deleted rather than hidden from the caller."""
+    async def confirm_deleted(self, topics: Mapping[str, bytes], *, are_all: bool) -> None:
+        """Raise unless the topics with these IDs, which a cut lacked, were deleted rather than hidden or lost.
+
+        Args:
+            are_all: the standby follows no other topic.
+        """
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known. `cut`, and a `fetch` that fails, bring this up to date."""

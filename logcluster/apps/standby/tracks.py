@@ -7,11 +7,12 @@ any later marker stands for it.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from logcluster.apps.standby.source import Fetched, SourcePartition, Wanted
-from logcluster.model.errors import CorruptMessage, StandbyDiverged
+from logcluster.model.errors import CorruptMessage, StandbyDiverged, StandbyRefused
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.record.header import HEADER_SIZE_BYTES, BatchHeader, check_crc, iterate_headers, read_header
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
@@ -36,6 +37,16 @@ def diverged(topic: str, reason: str, *, others: str = "") -> StandbyDiverged:
         f"{topic}`; to keep it, add `--exclude {topic}`",
         topic=topic,
         reason=reason,
+    )
+
+
+def vanished(topics: Sequence[str]) -> StandbyRefused:
+    """The error for topics that the source may have lost, in which case the standby has their only copy."""
+    more = f" and {len(topics) - 1} more" if len(topics) > 1 else ""
+    return StandbyRefused(
+        f"the source no longer has topic {topics[0]!r}{more}, and may have lost its data; the copies are kept",
+        hint="to take over from it, run `logcluster standby promote --force`; to delete the copies instead, run "
+        "`logcluster standby follow` with `--once --recopy '*'`",
     )
 
 

@@ -14,7 +14,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClusterError, NotReady, Overloaded
-from logcluster.model.ids import TopicIdPartition
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC, is_internal
 from logcluster.runtime.clock import Clock
 
@@ -56,6 +56,10 @@ class LocalCuts:
         self._clock = clock
         self._leases: dict[bytes, _Lease] = {}
         self._current: tuple[AttemptId, Attempt] | None = None
+
+    def is_deleted(self, topic_id: TopicId) -> bool:
+        """Whether the topic's deletion is committed, as opposed to the topic being unknown."""
+        return topic_id in self._image().deleted_topic_ids
 
     def postpones_compaction(self, partition: Partition) -> bool:
         """Whether a pass could remove a record below a cut in favor of one that the backup does not contain."""

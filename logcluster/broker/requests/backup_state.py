@@ -22,12 +22,14 @@ from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest
-from logcluster.model.ids import TopicIdPartition
+from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.limits import DELETED_TOPIC_IDS_REMEMBERED_MAX
 from logcluster.runtime.scope import TaskScope
 
 __all__ = ["AttemptId", "BackupStateRequests", "MarkedPartition"]
 
 ENTITIES_PER_REQUEST_MAX: Final = 1_000
+TOPIC_IDS_PER_REQUEST_MAX: Final = DELETED_TOPIC_IDS_REMEMBERED_MAX
 
 
 class BackupStateRequests:
@@ -132,6 +134,13 @@ class BackupStateRequests:
         self._access.check(caller, Operation.ALTER_CLUSTER)
         with audited(caller, "clear_state", f"{abbreviated(topic)}-{partition}"):
             await self._clearing.clear(topic, partition, standby_source, timeout_ms=timeout_ms)
+
+    def find_deleted(self, caller: Caller, topic_ids: Sequence[bytes]) -> list[bytes]:
+        """Those of the topics whose deletion is committed."""
+        cuts = self._authorized(caller)
+        if len(topic_ids) > TOPIC_IDS_PER_REQUEST_MAX:
+            raise InvalidRequest(f"the request has {len(topic_ids)} topics; the limit is {TOPIC_IDS_PER_REQUEST_MAX}")
+        return [topic_id for topic_id in topic_ids if cuts.is_deleted(TopicId(topic_id))]
 
     async def export_cloud_queues(self, caller: Caller, after_name: str) -> list[CloudEntry]:
         """A page of the cloud queues. Cancellation: atomic."""

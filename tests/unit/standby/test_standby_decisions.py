@@ -81,7 +81,10 @@ def test_following_resumes_after_an_abandoned_switch_but_not_with_another_source
 def test_only_the_copy_of_a_deleted_topic_is_dropped():
     assert plan([], OWNED) == Plan({"a": "0a"}, {})
     assert not plan([], OWNED._replace(config={})).dropped
-    assert plan([], OWNED, Head(source_id="east")) == Plan({"a": "0a"}, {})
+    unlinked, both = Head(source_id="east"), {"a": OWNED, "b": OWNED._replace(topic_id="0b")}
+    assert plan_topics([TOPIC], both, unlinked, own_id="west", recopy=()).dropped == {"b": "0b"}
+    with pytest.raises(StandbyRefused, match="may have lost its data"):
+        plan([], OWNED, unlinked)
     assert not plan([TOPIC], OWNED, Head(source_id="east")).dropped
     assert not plan([], OWNED._replace(config={"standby.source": "north"})).dropped
     assert not plan([], OWNED, replace(HEAD, options=FollowOptions(exclude=("a",)))).dropped

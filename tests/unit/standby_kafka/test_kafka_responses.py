@@ -154,12 +154,22 @@ async def test_a_busy_kafka_partition_does_not_keep_the_first_place(kafka, sourc
 async def test_a_kafka_topic_counts_as_deleted_only_if_the_brokers_say_so(kafka, source, code, error):
     await cut(source)
     kafka.topics, kafka.named_topics = [], [topic(code=code)]
+    await cut(source)
     with pytest.raises(error, match="orders"):
-        await source.confirm_deleted(["orders"])
+        await source.confirm_deleted({"orders": b"id"}, are_all=True)
     kafka.named_topics = [topic(code=3)]
-    await source.confirm_deleted(["orders"])
+    await source.confirm_deleted({"orders": b"id"}, are_all=True)
     found, _ = await cut(source)
     assert found.topics == () and "no topic to follow" in found.warnings[0]
+
+
+async def test_a_kafka_cluster_that_has_lost_all_its_topics_is_not_believed(kafka, source):
+    kafka.topics, kafka.named_topics = [], [topic(code=3)]
+    await cut(source)
+    topics = {"orders": b"1", "payments": b"2"}
+    await source.confirm_deleted(topics, are_all=False)
+    with pytest.raises(StandbyRefused, match="may have lost its data"):
+        await source.confirm_deleted(topics, are_all=True)
 
 
 async def test_a_kafka_group_that_no_broker_lists_keeps_its_offsets(kafka, source):

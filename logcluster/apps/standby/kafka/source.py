@@ -11,6 +11,7 @@ from logcluster.apps.standby.kafka.cluster import EARLIEST, LATEST, GroupOffset,
 from logcluster.apps.standby.kafka.reading import BatchReader
 from logcluster.apps.standby.kafka.settings import TranslatedSettings, translate_settings
 from logcluster.apps.standby.source import Fetched, SourceCut, SourcePartition, Wanted, write_offsets
+from logcluster.apps.standby.tracks import vanished
 from logcluster.client.retry import RetryPolicy, retry
 from logcluster.core.coordinators.groups.records import OffsetRecord, OffsetValue
 from logcluster.model.errors import InvalidGroupId, StandbyRefused
@@ -54,9 +55,12 @@ class KafkaSource:
             await self._cluster.refresh()
         return self._cluster.cluster_id
 
-    async def confirm_deleted(self, topics: Sequence[str]) -> None:
-        """Raise unless every broker denies that these topics exist."""
-        await self._cluster.confirm_deleted(topics)
+    async def confirm_deleted(self, topics: Mapping[str, bytes], *, are_all: bool) -> None:
+        """Every broker must deny that the topics exist. Kafka records no deletions, so losing all is suspect."""
+        if absent := [name for name in topics if name not in self._cluster.topics]:
+            await self._cluster.confirm_deleted(absent)
+        if are_all and len(topics) > 1:
+            raise vanished(list(topics))
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known."""

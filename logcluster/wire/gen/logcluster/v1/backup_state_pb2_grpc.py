@@ -64,6 +64,11 @@ class BackupStateServiceStub:
                 request_serializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateResponse.FromString,
                 _registered_method=True)
+        self.FindDeletedTopics = channel.unary_unary(
+                '/logcluster.v1.BackupStateService/FindDeletedTopics',
+                request_serializer=logcluster_dot_v1_dot_backup__state__pb2.FindDeletedTopicsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_backup__state__pb2.FindDeletedTopicsResponse.FromString,
+                _registered_method=True)
         self.ExportCloudQueues = channel.unary_unary(
                 '/logcluster.v1.BackupStateService/ExportCloudQueues',
                 request_serializer=logcluster_dot_v1_dot_backup__state__pb2.ExportCloudQueuesRequest.SerializeToString,
@@ -147,6 +152,14 @@ class BackupStateServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindDeletedTopics(self, request, context):
+        """Returns those of the topics whose deletion this broker has seen committed. It remembers the last
+        100,000. A standby deletes no other copy, because the source may have lost its metadata.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ExportCloudQueues(self, request, context):
         """Returns the next definitions of the SQS and MNS queues, ordered by name. They are not part of the cut.
         """
@@ -209,6 +222,11 @@ def add_BackupStateServiceServicer_to_server(servicer, server):
                     servicer.ClearState,
                     request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_backup__state__pb2.ClearStateResponse.SerializeToString,
+            ),
+            'FindDeletedTopics': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindDeletedTopics,
+                    request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.FindDeletedTopicsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_backup__state__pb2.FindDeletedTopicsResponse.SerializeToString,
             ),
             'ExportCloudQueues': grpc.unary_unary_rpc_method_handler(
                     servicer.ExportCloudQueues,
@@ -467,6 +485,33 @@ class BackupStateService:
             '/logcluster.v1.BackupStateService/ClearState',
             logcluster_dot_v1_dot_backup__state__pb2.ClearStateRequest.SerializeToString,
             logcluster_dot_v1_dot_backup__state__pb2.ClearStateResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindDeletedTopics(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.BackupStateService/FindDeletedTopics',
+            logcluster_dot_v1_dot_backup__state__pb2.FindDeletedTopicsRequest.SerializeToString,
+            logcluster_dot_v1_dot_backup__state__pb2.FindDeletedTopicsResponse.FromString,
             options,
             channel_credentials,
             insecure,

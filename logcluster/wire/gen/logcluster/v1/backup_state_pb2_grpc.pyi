@@ -55,6 +55,10 @@ class BackupStateServiceStub:
     internal topic, so that a following import replaces them. Send it to that partition's leader.
     Safe to retry.
     """
+    FindDeletedTopics: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.FindDeletedTopicsRequest, _backup_state_pb2.FindDeletedTopicsResponse]
+    """Returns those of the topics whose deletion this broker has seen committed. It remembers the last
+    100,000. A standby deletes no other copy, because the source may have lost its metadata.
+    """
     ExportCloudQueues: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.ExportCloudQueuesRequest, _backup_state_pb2.ExportCloudQueuesResponse]
     """Returns the next definitions of the SQS and MNS queues, ordered by name. They are not part of the cut."""
     ImportCloudQueue: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.ImportCloudQueueRequest, _backup_state_pb2.ImportCloudQueueResponse]
@@ -90,6 +94,10 @@ class BackupStateServiceAsyncStub(BackupStateServiceStub):
     """Deletes the queue progress or the schedules of a standby's topics from one partition of an
     internal topic, so that a following import replaces them. Send it to that partition's leader.
     Safe to retry.
+    """
+    FindDeletedTopics: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.FindDeletedTopicsRequest, _backup_state_pb2.FindDeletedTopicsResponse]  # type: ignore[assignment]
+    """Returns those of the topics whose deletion this broker has seen committed. It remembers the last
+    100,000. A standby deletes no other copy, because the source may have lost its metadata.
     """
     ExportCloudQueues: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.ExportCloudQueuesRequest, _backup_state_pb2.ExportCloudQueuesResponse]  # type: ignore[assignment]
     """Returns the next definitions of the SQS and MNS queues, ordered by name. They are not part of the cut."""
@@ -177,6 +185,16 @@ class BackupStateServiceServicer(metaclass=_abc_1.ABCMeta):
         """Deletes the queue progress or the schedules of a standby's topics from one partition of an
         internal topic, so that a following import replaces them. Send it to that partition's leader.
         Safe to retry.
+        """
+
+    @_abc_1.abstractmethod
+    def FindDeletedTopics(
+        self,
+        request: _backup_state_pb2.FindDeletedTopicsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_backup_state_pb2.FindDeletedTopicsResponse, _abc.Awaitable[_backup_state_pb2.FindDeletedTopicsResponse]]:
+        """Returns those of the topics whose deletion this broker has seen committed. It remembers the last
+        100,000. A standby deletes no other copy, because the source may have lost its metadata.
         """
 
     @_abc_1.abstractmethod
