@@ -1,0 +1,61 @@
+"""A source that returns with its cluster ID, but without its disks."""
+
+import pytest
+from support.sim.backups import send
+from support.sim.standby_pair import Side, play
+
+from logcluster.model.errors import StandbyRefused
+from logcluster.sim.world import World, WorldOptions
+
+
+async def with_empty_twin(side, script):
+    """Run `script(twin)` on a new cluster that has the ID of another."""
+    options = WorldOptions(brokers=1, cluster_id=side.world.options.cluster_id, node_prefix="twin")
+    world = World(side.world.seed + 1, options, beside=side.world)
+    await world.start()
+    async with world.connect(side.world.driver) as client:
+        while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < 3:
+            await world.sleep_ms(200)
+        await script(Side(world, client))
+
+
+async def copied_topic(primary, standby):
+    await primary.admin.create_topic("orders", partitions=1)
+    await send(primary.client, "orders", [b"a", b"b"])
+    await standby.follow_once(primary)
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_the_copies_outlive_a_source_that_returns_empty(is_recreated):
+    async def script(primary, standby):
+        async def follow(twin):
+            if is_recreated:
+                await twin.admin.create_topic("orders", partitions=1)
+            with pytest.raises(StandbyRefused, match="may have lost its data"):
+                await standby.follow_once(twin)
+            with pytest.raises(StandbyRefused, match="may have lost its data"):
+                await standby.promote(twin)
+
+        await copied_topic(primary, standby)
+        await with_empty_twin(primary, follow)
+        await standby.promote()
+        await send(standby.client, "orders", [b"c"])
+        assert await standby.committed("orders") == [b"a", b"b", b"c"]
+
+    play(script)
+
+
+def test_a_demoted_primary_keeps_its_topics_from_an_empty_successor_until_told_otherwise():
+    async def script(primary, standby):
+        async def follow(twin):
+            with pytest.raises(StandbyRefused, match="may have lost its data"):
+                await primary.follow_once(twin)
+            assert await primary.committed("orders") == [b"a", b"b"]
+            await primary.follow_once(twin, recopy=["*"])
+            assert await primary.logs() == {}
+
+        await copied_topic(primary, standby)
+        await standby.promote(primary)
+        await with_empty_twin(standby, follow)
+
+    play(script)
