@@ -1,6 +1,7 @@
 """Queues and schedules of a standby's topics pause without loss, and a promotion's import replaces their state."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 import pytest
 from support.sim.backup_scene import read, settings
@@ -86,12 +87,15 @@ def test_records_of_a_paused_queue_are_neither_expired_nor_deleted():
 def test_an_acknowledgement_in_a_transaction_is_completed_in_a_demoted_topic():
     async def script(world, client):
         await send(client, "t", [b"paid", b"next"])
-        async with client.producer(transactional_id="shop") as producer, client.queue("t", group="workers") as queue:
-            paid, _ = await take(queue, 2)
+        async with client.producer(transactional_id="shop") as producer, AsyncExitStack() as stack:
             async with producer.transaction() as txn:
-                await txn.ack([paid])
+                async with client.queue("t", group="workers") as queue:
+                    await txn.ack((await take(queue, 2))[:1])
+                await world.sleep_ms(1_000)
                 await demote(world, client, "t")
-            assert await queue.read(10, timeout_ms=2_000) == []
+                waiting = await stack.enter_async_context(client.queue("t", group="workers"))
+                assert await waiting.read(10, timeout_ms=1_000) == []
+            assert await waiting.read(10, timeout_ms=2_000) == []
             async with producer.transaction() as txn:  # waits for the end of the first one
                 await txn.send("own", b"x")
             assert not any(group.queues for group in queues_of(world).all_awake())
@@ -99,6 +103,11 @@ def test_an_acknowledgement_in_a_transaction_is_completed_in_a_demoted_topic():
         assert await drain(client, "t") == [b"next"]
 
     play_with_topics(script)
+
+
+def timeline_of(world):
+    (item,) = world.nodes[0].node.components.require(Schedules).dispatcher._served()
+    return item.timeline
 
 
 def queues_of(world):
@@ -188,10 +197,8 @@ def test_a_record_that_was_cancelled_here_can_be_imported_after_clearing():
         name = timeline_name(TopicIdPartition((await client.admin.describe_topic("t")).topic_id, 0))
         async with client.producer() as producer:
             ack = await producer.send("t", b"later", delay_ms=20_000)
-        dispatcher = world.nodes[0].node.components.require(Schedules).dispatcher
         await world.sleep_ms(12_000)
-        (timeline,) = [item.timeline for item in dispatcher._served()]
-        ((key, content),) = timeline.contents.items()
+        ((key, content),) = timeline_of(world).contents.items()
         await client.admin.schedules.cancel(ack.schedule_id)
         await demote(world, client, "t")
         await clear(world, client, "__timers")
@@ -199,6 +206,25 @@ def test_a_record_that_was_cancelled_here_can_be_imported_after_clearing():
         await promote(world, client, "t")
         await world.sleep_ms(10_000)
         assert [record.value for record in await read(client, "t")] == [b"later"]
+
+    play_with_topics(script)
+
+
+def test_schedules_are_delivered_after_clearing_has_abandoned_a_batch_in_flight():
+    async def script(world, client):
+        await send(client, "t", [b"first"], delay_ms=100)
+        await send(client, "t", [b"abandoned"], delay_ms=3_000)
+        await world.sleep_ms(2_000)
+        await client.admin.alter_topic("t", {"restore.id": "closed"})  # keeps the next batch in flight
+        await world.sleep_ms(3_000)
+        await client.admin.alter_topic("t", {"standby.source": SOURCE}, unset=["restore.id"])
+        await world.sleep_ms(6_000)
+        assert timeline_of(world).flight is not None
+        await clear(world, client, "__timers")
+        await promote(world, client, "t")
+        await send(client, "t", [b"next"], delay_ms=100)
+        await world.sleep_ms(3_000)
+        assert [record.value for record in await read(client, "t")] == [b"first", b"next"]
 
     play_with_topics(script)
 
