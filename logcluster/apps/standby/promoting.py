@@ -166,19 +166,20 @@ class _Promoter:
     async def _fence(self) -> dict[str, Existing]:
         """Take the standby's topics from the followers, and return them with their new settings."""
         own = {self._source_id, self._token, self._source_id + UNSEALED}
-        topics = {name: one for name, one in (await survey(self._client)).items() if one.standby_source in own}
 
         async def fence(name: str) -> None:
-            topic = topics[name]
-            if topic.standby_source == self._source_id:
-                is_sealed = topic.topic_id in self._seal.marks
-                config = {STANDBY_SOURCE_KEY: self._token if is_sealed else self._source_id + UNSEALED}
-                await alter_topic(self._client, name, config, standby_source=self._source_id)
-                topics[name] = topic._replace(config=config)
+            is_sealed = topics[name].topic_id in self._seal.marks
+            config = {STANDBY_SOURCE_KEY: self._token if is_sealed else self._source_id + UNSEALED}
+            await alter_topic(self._client, name, config, standby_source=self._source_id)
 
-        await self._journal.write()
-        await for_each(list(topics), fence, count_max=CALLS_MAX)
-        return topics
+        # Until the last topic is fenced, a delayed follower can still create topics and partitions.
+        while True:
+            topics = {name: one for name, one in (await survey(self._client)).items() if one.standby_source in own}
+            unfenced = [name for name, topic in topics.items() if topic.standby_source == self._source_id]
+            await self._journal.write()
+            if not unfenced:
+                return topics
+            await for_each(unfenced, fence, count_max=CALLS_MAX)
 
     async def _complete(self, topics: Mapping[str, Existing]) -> None:
         sealed = {name: topic for name, topic in topics.items() if topic.standby_source == self._token}

@@ -12,6 +12,7 @@ from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import Journal
 from logcluster.apps.standby.plans import Existing, plan_topics
 from logcluster.client.admin.calls import AdminCalls
+from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
@@ -126,9 +127,19 @@ class TopicMirror:
             raise type(error)(message, hint=error.hint, **error.facts) from error
 
     async def _create(self, topic: CutTopic, factor: int, config: dict[str, str]) -> None:
-        count = len(topic.partitions)
-        facts = await self._client.admin.create_topic(
-            topic.name, partitions=count, replication_factor=factor, config=config
+        count, head = len(topic.partitions), self._journal.head
+        facts = await create_topic(
+            AdminCalls(self._client._open()),
+            topic.name,
+            partitions=count,
+            replication_factor=factor,
+            config=config,
+            assignments=None,
+            exist_ok=False,
+            validate_only=False,
+            timeout_ms=None,
+            # A promotion takes the linked topics away. Without any, this is the first copy, which it would repeat.
+            if_standby_source=head.source_id if head.links else "",
         )
         self._existing[topic.name] = Existing(facts.topic_id.hex(), count, config)
 
@@ -139,5 +150,12 @@ class TopicMirror:
         if changed or removed:
             await alter_topic(self._client, topic.name, changed, unset=removed, standby_source=found.standby_source)
         if found.partition_count < count:
-            await self._client.admin.create_partitions(topic.name, count)
+            await create_partitions(
+                AdminCalls(self._client._open()),
+                topic.name,
+                count,
+                assignments=None,
+                validate_only=False,
+                if_standby_source=found.standby_source,
+            )
         self._existing[topic.name] = Existing(found.topic_id, count, config)

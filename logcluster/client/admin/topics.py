@@ -42,6 +42,7 @@ async def create_topic(
     exist_ok: bool,
     validate_only: bool,
     timeout_ms: int | None,
+    if_standby_source: str = "",
 ) -> TopicFacts:
     """Create a topic. "Already exists" after an attempt with an unknown outcome counts as success."""
     check_counts(partitions, replication_factor)
@@ -52,7 +53,9 @@ async def create_topic(
         config={key: config_text(value) for key, value in (config or {}).items()},
         assignments=[admin_pb2.ReplicaAssignment(broker_ids=ids) for ids in assignments or ()],
     )
-    request = admin_pb2.CreateTopicsRequest(topics=[topic], validate_only=validate_only)
+    request = admin_pb2.CreateTopicsRequest(
+        topics=[topic], validate_only=validate_only, if_standby_source=if_standby_source
+    )
     try:
         response = await calls.ask(
             lambda stubs: stubs.admin.CreateTopics,
@@ -123,7 +126,13 @@ async def describe_topic(calls: AdminCalls, name: str) -> TopicFacts:
 
 
 async def create_partitions(
-    calls: AdminCalls, name: str, partitions: int, *, assignments: Sequence[Sequence[int]] | None, validate_only: bool
+    calls: AdminCalls,
+    name: str,
+    partitions: int,
+    *,
+    assignments: Sequence[Sequence[int]] | None,
+    validate_only: bool,
+    if_standby_source: str = "",
 ) -> TopicFacts:
     """Add partitions, and wait for their leaders."""
     check_counts(partitions, None)
@@ -132,6 +141,7 @@ async def create_partitions(
         partitions=partitions,
         assignments=[admin_pb2.ReplicaAssignment(broker_ids=ids) for ids in assignments or ()],
         validate_only=validate_only,
+        if_standby_source=if_standby_source,
     )
     await calls.ask(
         lambda stubs: stubs.admin.CreatePartitions,

@@ -13,6 +13,7 @@ from logcluster.core.controller.requests import CreateTopics, Result
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.topics import Topics
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataDraft, MetadataImage
+from logcluster.core.metadata.standby_topics import has_standby_source
 from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
 from logcluster.model.steps import Steps
 
@@ -25,12 +26,14 @@ class PreparedTopics:
         created: only the new topics, with their indexes.
         delta: the changes of their entry.
         basis: the image for which they were prepared.
+        if_standby_source: the condition of the request.
     """
 
     result: Result
     created: ControllerState
     delta: MetadataDelta
     basis: MetadataImage
+    if_standby_source: str
 
     def is_current(self, state: ControllerState) -> bool:
         """Would the request be decided in the same way now?"""
@@ -40,6 +43,8 @@ class PreparedTopics:
             and state.partition_count + self.created.partition_count <= PARTITIONS_PER_CLUSTER_MAX
             and image.feature_level == self.basis.feature_level
             and not self.created.image.topic_ids.keys() & image.topic_ids.keys()
+            and has_standby_source(image, self.if_standby_source)
+            == has_standby_source(self.basis, self.if_standby_source)
         )
 
 
@@ -54,7 +59,7 @@ def prepare(request: CreateTopics, topics: Topics, state: ControllerState) -> St
             yield PARTITIONS_PER_STEP
     image, delta = draft.build(offset=0, term=0)
     created = yield from ControllerState.building(image)
-    return PreparedTopics(result, created, delta, basis)
+    return PreparedTopics(result, created, delta, basis, request.if_standby_source)
 
 
 def partitions_wanted(request: CreateTopics) -> int:

@@ -217,11 +217,13 @@ class CreateTopics:
 
     Args:
         by_cluster: a broker requests an internal topic, which users cannot create.
+        if_standby_source: unless it is empty, an existing topic must have this `standby.source`.
     """
 
     topics: tuple[NewTopic, ...]
     validate_only: bool = False
     by_cluster: bool = False
+    if_standby_source: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -260,6 +262,8 @@ class CreatePartitions:
     partitions: int
     assignments: tuple[tuple[int, ...], ...] = ()
     validate_only: bool = False
+    if_standby_source: str = ""
+    """Unless it is empty, the `standby.source` that the topic must have."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

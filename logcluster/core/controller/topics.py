@@ -39,7 +39,7 @@ from logcluster.core.metadata.records import (
     TopicRecord,
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, replica_hosts
-from logcluster.core.metadata.standby_topics import check_standby_source
+from logcluster.core.metadata.standby_topics import check_any_standby_source, check_standby_source
 from logcluster.core.metadata.tiering_settings import check_compactable, check_tiering_settings
 from logcluster.core.metadata.topic_config import (
     CONFIG_KEYS,
@@ -117,6 +117,7 @@ class Topics:
                     raise InvalidRequest(f"duplicate topic name {topic.name!r} in the request")
                 if not request.by_cluster:
                     refuse_internal(topic.name)
+                check_any_standby_source(self._state.image, request.if_standby_source)
                 topic_records, assignments = yield from self._create_one(
                     self._fit_to_cluster(topic) if request.by_cluster else topic, pending_partitions=created
                 )
@@ -338,6 +339,7 @@ class Topics:
         """
         refuse_internal(request.topic, hint=INTERNAL_TOPIC_HINT)
         topic = self._find(request.topic)
+        check_standby_source(topic, request.if_standby_source or None)
         refuse_named_queue(self._state.image, topic.name, "add partitions", InvalidPartitions)
         present = len(topic.partitions)
         added = request.partitions - present

@@ -41,6 +41,17 @@ def check_standby_source(topic: TopicImage, expected: str | None) -> None:
         )
 
 
+def has_standby_source(image: MetadataImage, expected: str) -> bool:
+    """Whether some topic has this `standby.source`. An empty one is no condition."""
+    return not expected or any(standby_source_of(topic) == expected for topic in image.topics.values())
+
+
+def check_any_standby_source(image: MetadataImage, expected: str) -> None:
+    """Raise `PreconditionFailed` unless `has_standby_source`."""
+    if not has_standby_source(image, expected):
+        raise PreconditionFailed(f"no topic has the standby.source {expected!r}", hint=PROMOTED_HINT)
+
+
 def require_following(image: MetadataImage, standby_source: str) -> list[TopicImage]:
     """Return the topics that have exactly this `standby.source`.
 

@@ -8,6 +8,7 @@ from support.sim.standby_pair import play
 
 from logcluster.apps.standby import copier, journal, promoting
 from logcluster.model import errors
+from logcluster.sim.standby.traps import Trap, Traps
 
 
 class Interrupted(Exception):
@@ -280,6 +281,27 @@ def test_a_follower_that_was_paused_changes_nothing_after_a_promotion():
         assert (await west.status()).state == "promoted"
 
     play(script)
+
+
+@pytest.mark.parametrize("method", ["CreateTopics", "CreatePartitions"])
+def test_a_delayed_follower_adds_no_topic_or_partition_to_a_promoted_cluster(method):
+    traps, trap = Traps(), Trap(method)
+
+    async def script(east, west):
+        await east.admin.create_topic("a", partitions=1)
+        process, follower = west.start_follower(east)
+        await west.caught_up()
+        traps.set(process, trap)
+        await (east.admin.create_topic("b") if method == "CreateTopics" else east.admin.create_partitions("a", 2))
+        await west.world.wait(lambda: trap.has_sprung, timeout_ms=5_000, what="the follower copies the change")
+        await west.promote()
+        process.resume()
+        assert isinstance(await follower, errors.StandbyFenced)
+        await west.world.sleep_ms(300)
+        assert list(await west.logs()) == [("a", 0)]
+
+    with traps.listening():
+        play(script)
 
 
 def test_the_old_primary_has_diverged_after_a_forced_promotion_until_it_is_copied_again():

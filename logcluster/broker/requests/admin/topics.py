@@ -118,6 +118,7 @@ def _read_create_topics(message: pb.CreateTopicsRequest) -> CreateTopics:
             for topic in message.topics
         ),
         validate_only=message.validate_only,
+        if_standby_source=message.if_standby_source,
     )
 
 
@@ -132,7 +133,9 @@ def _write_create_topics(request: CreateTopics) -> pb.CreateTopicsRequest:
         )
         for topic in request.topics
     ]
-    return pb.CreateTopicsRequest(topics=topics, validate_only=request.validate_only)
+    return pb.CreateTopicsRequest(
+        topics=topics, validate_only=request.validate_only, if_standby_source=request.if_standby_source
+    )
 
 
 class _RetryCreateTopics(Retry[CreateTopics, TopicResults]):
@@ -241,6 +244,7 @@ def _read_create_partitions(message: pb.CreatePartitionsRequest) -> CreatePartit
         partitions=message.partitions,
         assignments=_read_assignments(message.assignments),
         validate_only=message.validate_only,
+        if_standby_source=message.if_standby_source,
     )
 
 
@@ -250,6 +254,7 @@ def _write_create_partitions(request: CreatePartitions) -> pb.CreatePartitionsRe
         partitions=request.partitions,
         assignments=_write_assignments(request.assignments),
         validate_only=request.validate_only,
+        if_standby_source=request.if_standby_source,
     )
 
 

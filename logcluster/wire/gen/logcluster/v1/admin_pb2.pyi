@@ -103,7 +103,10 @@ class CreateTopicsRequest(_message.Message):
 
     TOPICS_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    IF_STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     validate_only: _builtins.bool
+    if_standby_source: _builtins.str
+    """If not empty, the topics get PreconditionFailed unless an existing topic has this `standby.source`."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___NewTopic]: ...
     def __init__(
@@ -111,10 +114,11 @@ class CreateTopicsRequest(_message.Message):
         *,
         topics: _abc.Iterable[Global___NewTopic] | None = ...,
         validate_only: _builtins.bool = ...,
+        if_standby_source: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["if_standby_source", b"if_standby_source", "topics", b"topics", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -332,10 +336,13 @@ class CreatePartitionsRequest(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    IF_STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partitions: _builtins.int
     """The new total number of partitions."""
     validate_only: _builtins.bool
+    if_standby_source: _builtins.str
+    """If not empty, a topic with another `standby.source` gets PreconditionFailed."""
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]: ...
     def __init__(
@@ -345,10 +352,11 @@ class CreatePartitionsRequest(_message.Message):
         partitions: _builtins.int = ...,
         assignments: _abc.Iterable[Global___ReplicaAssignment] | None = ...,
         validate_only: _builtins.bool = ...,
+        if_standby_source: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "partitions", b"partitions", "topic", b"topic", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "if_standby_source", b"if_standby_source", "partitions", b"partitions", "topic", b"topic", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
