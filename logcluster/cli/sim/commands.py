@@ -122,6 +122,10 @@ def seed_range(text: str) -> range:
     return range(first, last + 1)
 
 
+SeedOption = Annotated[
+    int | None, typer.Option("--seed", min=0, max=SEED_MAX, help="Run one seed and show its details.")
+]
+SeedsOption = Annotated[str | None, typer.Option("--seeds", metavar="A..B", help="Run this inclusive range of seeds.")]
 ReplayOption = Annotated[
     Path | None,
     typer.Option(
@@ -155,12 +159,8 @@ DurationOption = Annotated[
 )
 def run(  # noqa: PLR0913  (one per option)
     settings: Settings,
-    seed: Annotated[
-        int | None, typer.Option("--seed", min=0, max=SEED_MAX, help="Run one seed and show its details.")
-    ] = None,
-    seeds: Annotated[
-        str | None, typer.Option("--seeds", metavar="A..B", help="Run this inclusive range of seeds.")
-    ] = None,
+    seed: SeedOption = None,
+    seeds: SeedsOption = None,
     replay: ReplayOption = None,
     jobs: JobsOption = None,
     ablate: Annotated[

@@ -37,7 +37,9 @@ from logcluster.sim.ablations import (
     routing,
     schedules,
     sqs,
+    standby,
     storage,
+    tiering,
     transactions,
     turns,
     upgrades,
@@ -70,6 +72,8 @@ _AREAS: Final = (
     routing,
     mqtt,
     sqs,
+    tiering,
+    standby,
 )
 
 _ALL: Final[dict[str, Ablation]] = {ablation.name: ablation for area in _AREAS for ablation in area.ABLATIONS}

@@ -177,6 +177,12 @@ class TransactionShadow:
         elif known is not None and is_open and known.producer_epoch < next_epoch:
             self.by_producer[header.producer_id] = known._replace(marker_offset=header.base_offset)
 
+    def end_below(self, stable_offset: int, marker_offset: int) -> None:
+        """A copied marker also stands for the markers that its source had deleted before they were copied."""
+        for producer_id, known in self.by_producer.items():
+            if known.marker_offset < 0 and known.first_offset < stable_offset:
+                self.by_producer[producer_id] = known._replace(marker_offset=marker_offset)
+
     def stable_offset(self, high_watermark: int) -> int:
         """Where readers of committed records have to stop."""
         undecided = (

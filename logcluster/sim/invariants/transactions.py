@@ -52,6 +52,7 @@ class Transactions:
         if marker is None:
             return header.producer_epoch
         if marker.producer_id >= RESTORED_PRODUCER_ID_MIN:
+            copy.transactions.end_below(marker.stable_offset, marker.offset)
             return marker.next_epoch  # a promotion's markers do not tell the transactions of one epoch apart
         name = copy.history.name
         key = (marker.producer_id, marker.producer_epoch, marker.number)

@@ -9,14 +9,13 @@ plain: a producer without idempotence.  later: scheduled records.  scratch-N: to
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from typing import ClassVar, Final
 
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.client.queue.delivery import Delivery
-from logcluster.model.errors import UnknownTopicOrPartition
+from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.sim.process import Process
 from logcluster.sim.standby import book as names
 from logcluster.sim.standby.book import Book, Term
@@ -28,11 +27,26 @@ from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.world import World
 
 PAUSE_MS: Final = 150
+RECONNECT_DELAY_MS: Final = 300
 DELIVERY_TIMEOUT_MS: Final = 3_000
 TRANSACTION_TIMEOUT_MS: Final = 2_500
 ABORT_PROBABILITY: Final = 0.25
 TABLE_KEYS: Final = 6
 SCRATCH_TOPICS: Final = 3
+ADMIN_CALLS: Final = {
+    "DeleteRecords": 2,
+    "CreateTopics": 4,
+    "CreatePartitions": 1,
+    "AlterTopicConfig": 1,
+    "DeleteTopics": 2,
+}
+"""With their weights."""
+_PROVOKING_TOPICS: Final = {
+    "CreateTopics": "scratch-3",
+    "CreatePartitions": "scratch-0",
+    "AlterTopicConfig": "scratch-0",
+    "DeleteTopics": "scratch-1",
+}
 TOPIC_CONFIGS: Final = {names.TABLE: {"cleanup.policy": "compact", "segment.ms": "300"}}
 QUEUE_CONFIG: Final = {
     "queue.record.lock.duration.ms": "1000",
@@ -44,12 +58,8 @@ QUEUE_CONFIG: Final = {
 
 async def prepare(client: Client) -> None:
     """Create the topics and configure the queues. It may be repeated."""
-    await asyncio.gather(
-        *(
-            client.admin.create_topic(topic, partitions=count, config=TOPIC_CONFIGS.get(topic), exist_ok=True)
-            for topic, count in names.PARTITIONS.items()
-        )
-    )
+    for topic, count in {**names.PARTITIONS, "scratch-0": 1, "scratch-1": 1}.items():
+        await client.admin.create_topic(topic, partitions=count, config=TOPIC_CONFIGS.get(topic), exist_ok=True)
     for group in (names.SHIPPING, names.WORKERS):
         await client.admin.alter_group_config(group, QUEUE_CONFIG)
 
@@ -64,6 +74,13 @@ class Application(Actor):
         super().__init__(world, ledger, world.stream(f"standby/{name}"), name)
         self.book = book
         self.term = term
+
+    async def session(self, process: Process) -> None:
+        try:
+            await super().session(process)
+        except LogClusterError:
+            await self.rest(process, RECONNECT_DELAY_MS)  # a read-only cluster would keep it busy with reconnecting
+            raise
 
     def _acknowledged(self, topic: str, value: bytes) -> None:
         self.term.records[topic, value] = self.world.now_ms
@@ -166,31 +183,45 @@ class Administrator(Application):
     """Deletes old records, and creates, extends, reconfigures and deletes topics."""
 
     label = "admin"
+    _provoked: str | None = None
+
+    def provoke(self, call: str) -> None:
+        """Make a change at once that the follower will copy with this call, if there is one."""
+        if call in _PROVOKING_TOPICS:
+            self._provoked = call
+            self.kill("it is needed for something else")
+            self.start()
 
     async def work(self, client: Client, process: Process) -> None:
         while not self.is_stopping:
-            await self.rest(process, self.pause_ms(3 * PAUSE_MS))
-            action = self.pick_weighted({"trim": 2, "create": 4, "extend": 1, "configure": 1, "delete": 2})
+            action, self._provoked = self._provoked, None
+            if action is None:
+                await self.rest(process, self.pause_ms(3 * PAUSE_MS))
+                action, topic = self.pick_weighted(ADMIN_CALLS), f"scratch-{self.rng.randrange(SCRATCH_TOPICS)}"
+            else:
+                topic = _PROVOKING_TOPICS[action]
             with suppress(UnknownTopicOrPartition):
-                await self._act(client, action, f"scratch-{self.rng.randrange(SCRATCH_TOPICS)}")
+                await self._act(client, action, topic)
                 self.ledger.count("admin", action)
 
     async def _act(self, client: Client, action: str, topic: str) -> None:
         admin = client.admin
-        if action == "trim":
+        if action == "DeleteRecords":
             offset = self.rng.randint(0, (await admin.list_offsets(names.EVENTS, "latest"))[0])
             self.book.trimmed[names.EVENTS] = max(self.book.trimmed[names.EVENTS], offset)
             await admin.delete_records({(names.EVENTS, 0): offset})
-        elif action == "create":
+        elif action == "CreateTopics":
             await admin.create_topic(topic, partitions=1, exist_ok=True)
             async with client.producer(delivery_timeout_ms=DELIVERY_TIMEOUT_MS) as producer:
                 value = self.book.new_value()
                 await producer.send(topic, value)
                 self._acknowledged(topic, value)
-        elif action == "extend":
+        elif action == "CreatePartitions":
             await admin.create_partitions(topic, len((await admin.describe_topic(topic)).partitions) + 1)
-        elif action == "configure":
-            await admin.alter_topic(topic, {"retention.ms": self.rng.randint(10**9, 2 * 10**9)})
+        elif action == "AlterTopicConfig":
+            retention_ms = str(self.rng.randint(10**9, 2 * 10**9))
+            self.term.retentions.add(retention_ms)
+            await admin.alter_topic(topic, {"retention.ms": retention_ms})
         elif topic != "scratch-0":  # what is written to this one must survive
             self.book.deleted.add(topic)
             await admin.delete_topic(topic)

@@ -14,7 +14,7 @@ ANOMALIES: Final[Mapping[str, str]] = MappingProxyType(
         "standby-log-differs": "a standby's log is not a prefix of its source's, batch for batch at the same offsets",
         "standby-written": "a client writes to a standby before its promotion, or to a primary after a planned switch",
         "standby-follower-wrote-late": "a follower or a promotion writes to a topic that is already promoted",
-        "standby-topic-changed": "a topic of the primary is closed or deleted although no switch is under way",
+        "standby-topic-changed": "a follower or a promotion changes, creates or deletes a topic of the primary",
         "standby-record-lost": "a record is missing that was acknowledged before the cut, or before a planned switch",
         "standby-offset-lost": "an offset is missing that was committed before the cut, or before a planned switch",
         "standby-outcome-lost": "a job is delivered again that was settled before the cut, or before a planned switch",
@@ -64,6 +64,8 @@ class Term:
     """When the outcome of each job was acknowledged."""
     delivered: dict[bytes, None] = field(default_factory=dict)
     """The jobs that workers received."""
+    retentions: set[str | None] = field(default_factory=set)
+    """The values of `retention.ms` that were requested."""
     kept_until_ms: float = math.inf
     """What was acknowledged earlier must survive the term. Only a forced promotion sets a limit."""
 

@@ -11,6 +11,7 @@ from logcluster.sim.faults.holds import LinkHolds
 from logcluster.sim.faults.network_faults import CUT
 from logcluster.sim.faults.swarm import log_uniform
 from logcluster.sim.process import Process
+from logcluster.sim.standby.book import Book
 from logcluster.sim.standby.site import Role, Site
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.ledger import Ledger
@@ -43,6 +44,7 @@ class Follower(Command):
     """Runs `standby follow`. If a deposed primary has diverged, it copies all topics again."""
 
     follow_options = FollowOptions()
+    book: Book
     status: Status | None = None
     _recopy: tuple[str, ...] = ()
 
@@ -57,10 +59,17 @@ class Follower(Command):
                     self._recopy = ()
                 await follow(client, ClusterSource(source), self.follow_options, on_status=self._note)
             except StandbyDiverged as error:
-                if self.standby.role is Role.STANDBY:
-                    self.ledger.find("standby-false-divergence", f"{self.name}: {error.message}", "history")
-                self._recopy = ("*",) if self.standby.role is Role.DEPOSED else ()
+                self._recopy = self._topics_to_recopy(error)
                 raise
+
+    def _topics_to_recopy(self, error: StandbyDiverged) -> tuple[str, ...]:
+        role, topic = self.standby.role, str(error.facts["topic"])
+        if role is not Role.STANDBY:
+            return ("*",) if role is Role.DEPOSED else ()
+        # A follower cannot know that a topic was created again before it first saw it.
+        if topic not in self.book.deleted:
+            self.ledger.find("standby-false-divergence", f"{self.name}: {error.message}", "history")
+        return (topic,)
 
     def _note(self, status: Status) -> None:
         self.status = status

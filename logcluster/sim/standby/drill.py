@@ -11,18 +11,22 @@ Each promotion may be interrupted and repeated. Old applications, followers and 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
+from unittest.mock import patch
 
 from logcluster.apps.standby import FollowOptions, Promotion
+from logcluster.broker.backup import attempt
 from logcluster.check.history import Recorder
 from logcluster.client.client import Client
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import GroupIdNotFound, LogClusterError
 from logcluster.runtime import failpoints
+from logcluster.runtime.window import for_each
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.event_loop import SimulationError
 from logcluster.sim.faults.allowed_damage import AllowedDamage
@@ -34,8 +38,8 @@ from logcluster.sim.operator import Operator
 from logcluster.sim.standby import applications, book, verdicts
 from logcluster.sim.standby.commands import Follower, Promoter, trouble
 from logcluster.sim.standby.site import Role, Site
-from logcluster.sim.standby.story import Story, split
-from logcluster.sim.standby.traps import FOLLOWER_CALLS, Trap, Traps
+from logcluster.sim.standby.story import Story, split, swapped
+from logcluster.sim.standby.traps import Trap, Traps
 from logcluster.sim.standby.watch import Watch
 from logcluster.sim.workload.actor import CLIENT_OPTIONS, Actor
 from logcluster.sim.workload.ledger import Ledger
@@ -48,7 +52,9 @@ LIVENESS_TIMEOUT_MS: Final = 30_000
 POLL_MS: Final = 50
 SLOW_POLL_MS: Final = 250
 TRAP_WAIT_MS: Final = 1_500
-OVERLAP_MS: Final = (200, 2_500)
+EXPORT_IDLE_MS_MAX: Final = 3_000
+"""Lowered: for this long, a follower that died during a cut keeps others from taking one."""
+OVERLAP_MS: Final = (200, 1_500)
 """How long the clients of the old primary, and its follower, continue after a switch."""
 
 
@@ -67,6 +73,7 @@ class Drill:
         self._stop = stop
         # Only the crowd of other runs needs a low limit on connections.
         settings = {key: value for key, value in options.settings.items() if key != "listeners.connections_max"}
+        settings |= {"queues.partitions": 2, "schedules.partitions": 2}
         options = replace(options, settings=settings, serves_kafka=True, feature_level_max=FEATURE_LEVEL_MAX)
         self.world = World(seed, replace(options, cluster_id="east", node_prefix="east"))
         west = World(seed, replace(options, cluster_id="west", node_prefix="west"), beside=self.world)
@@ -78,8 +85,10 @@ class Drill:
         west.observers.append(self._watch)
         self._traps = Traps()
         self._actors: list[Actor] = []
-        self._injectors = [self._injector(site, part) for site, part in zip(self.sites, split(plan), strict=True)]
-        self._duration_ms = plan.duration_ms
+        damaged_nodes_max = 1 if options.brokers >= 3 else 0
+        self._allowed = [AllowedDamage(site.world.nodes, damaged_nodes_max=damaged_nodes_max) for site in self.sites]
+        self._injectors: list[Injector] = []
+        self._plan = plan
         self._faults_end_ms = 0
 
     def _site(self, world: World, role: Role) -> Site:
@@ -89,17 +98,10 @@ class Drill:
         world.on_unexpected = lambda what, error: self._report("unexpected-error", f"{what}: {error!r}", "crash")
         return Site(world, invariants, role)
 
-    def _injector(self, site: Site, plan: Plan) -> Injector:
-        def clients() -> list[str]:
-            return [actor.process_name for actor in self._actors if not actor.is_finished]
-
-        allowed = AllowedDamage(site.world.nodes, damaged_nodes_max=1 if len(site.world.nodes) >= 3 else 0)
-        return Injector(site.world, plan, allowed, clients, site.world.stream("faults"))
-
     def statistics(self) -> dict[str, Any]:
-        """Counts of the clients' operations, and of the faults of each cluster."""
-        east, west = (injector.statistics() for injector in self._injectors)
-        return {**dict(sorted(self._ledger.counts.items())), **east, **{f"west_{key}": west[key] for key in west}}
+        """Counts of the clients' operations, and of the faults on both clusters."""
+        faults = sum((Counter(injector.statistics()["faults"]) for injector in self._injectors), Counter[str]())
+        return {**dict(sorted(self._ledger.counts.items())), "faults": dict(sorted(faults.items()))}
 
     @contextmanager
     def hooked(self) -> Iterator[None]:
@@ -109,6 +111,7 @@ class Drill:
             hook = failpoints.install(None)
             failpoints.install(hook)
             stack.callback(failpoints.install, hook)
+            stack.enter_context(patch.object(attempt, "EXPORT_IDLE_MS_MAX", EXPORT_IDLE_MS_MAX))
             stack.enter_context(self._traps.listening())
             for site in self.sites:
                 stack.enter_context(site.invariants.counting())
@@ -119,26 +122,34 @@ class Drill:
     async def run(self) -> None:
         """Run all phases in the driver's process."""
         world, story, (east, west) = self.world, self._story, self.sites
-        await asyncio.gather(east.world.start(), west.world.start())
+        await for_each(self.sites, lambda site: site.world.start(), count_max=2)
         await self._ask(east, applications.prepare)
         clients = self._start_applications(east)
         follower = self._start_follower(west, east)
         if story.waits_for_first_copy:
             await self._require("standby-behind", lambda: _not_following(follower))
-        self._faults_end_ms = world.now_ms + self._duration_ms
-        faults = [world.driver.spawn(injector.run(), name="faults") for injector in self._injectors]
-        await self._follow(follower, west, for_ms=story.switch_ms)
+        faults, switch_ms = self._start_faults(split(self._plan)), world.now_ms + story.switch_ms
+        trap_ms = min(TRAP_WAIT_MS, story.switch_ms // 2) if story.stale_calls[0] else 0
+        await self._follow(follower, west, for_ms=story.switch_ms - trap_ms)
+        await self._trap(follower, clients, story.stale_calls[0])
+        if story.loses_primary:
+            await world.sleep_ms(max(0, switch_ms - world.now_ms))
         clients, old = await self._switch(west, east, clients, follower, is_forced=story.is_forced)
         follower = self._start_follower(east, west)
         overlap_ms = self._rng.randint(*OVERLAP_MS)
         await self._follow(follower, east, for_ms=overlap_ms)
         _kill(old)
         await self._follow(follower, east, for_ms=self._faults_end_ms - world.now_ms)
-        await asyncio.gather(*faults)
+        await faults
         await self._catch_up(east, west, clients, follower)
+        if story.repeats_faults:
+            faults = self._start_faults(swapped(self._plan))
+        await self._follow(follower, east, for_ms=overlap_ms // 2)
+        await self._trap(follower, clients, story.stale_calls[1])
         clients, old = await self._switch(east, west, clients, follower, is_forced=False)
         await world.sleep_ms(overlap_ms)
         _kill(old)
+        await faults
         await self._finish(east, clients)
 
     async def _follow(self, follower: Follower, standby: Site, *, for_ms: int) -> None:
@@ -163,18 +174,22 @@ class Drill:
             self._judge(verdicts.offsets_ahead(standby, book.COPYING, await self._offsets(standby, book.COPYING)))
             await self.world.sleep_ms(SLOW_POLL_MS)
 
+    async def _trap(self, follower: Follower, clients: list[Actor], method: str) -> None:
+        """Pause the follower at a call, so that it continues from there after the promotion."""
+        if method and follower.process is not None:
+            trap = Trap(method)
+            self._traps.set(follower.process, trap)
+            _administrator(clients).provoke(method)
+            await self._wait(lambda: trap.has_sprung, TRAP_WAIT_MS)
+            self.world.timeline.note("trap", command=follower.name, before=trap.method, has_sprung=trap.has_sprung)
+
     async def _switch(
         self, standby: Site, primary: Site, clients: list[Actor], follower: Follower, *, is_forced: bool
     ) -> tuple[list[Actor], list[Actor]]:
         """Promote the standby and judge it. Returns its applications, and the old processes that are still running."""
         world, term = self.world, self._book.terms[-1]
-        if self._story.leaves_stale_follower and follower.process is not None:
-            trap = Trap(self._rng.choice(FOLLOWER_CALLS))
-            self._traps.set(follower.process, trap)
-            await self._wait(lambda: trap.has_sprung, TRAP_WAIT_MS)
-            world.timeline.note("trap", command=follower.name, before=trap.method, has_sprung=trap.has_sprung)
         if not is_forced:  # a planned switch stops the writes to topics, but not their administration
-            _kill(client for client in clients if isinstance(client, applications.Administrator))
+            _administrator(clients).kill("the switch begins")
         started_ms = world.now_ms
         world.timeline.note("promoting", cluster=standby.name, is_forced=is_forced)
         standby.role, self._watch.is_forced = Role.PROMOTING, is_forced
@@ -201,13 +216,13 @@ class Drill:
 
     async def _promote(self, standby: Site, primary: Site, stale: list[Actor], *, is_forced: bool) -> Promotion:
         """Repeat the promotion until it succeeds. Interrupted attempts are killed, or paused and added to `stale`."""
-        for attempt in range(self._story.interruptions + 1):
-            promoter = Promoter(standby, primary, self._ledger, f"promote-{standby.name}-{attempt}")
+        for number in range(self._story.interruptions + 1):
+            promoter = Promoter(standby, primary, self._ledger, f"promote-{standby.name}-{number}")
             promoter.is_forced = is_forced
             self._start(promoter)
             assert promoter.process is not None
             trap = Trap.of_promotion(self._rng)
-            if attempt < self._story.interruptions:
+            if number < self._story.interruptions:
                 self._traps.set(promoter.process, trap)
             await self._await_promoter(promoter, trap, stale)
             if promoter.promotion is not None:
@@ -251,20 +266,27 @@ class Drill:
         for name in sorted(standby.topics().keys() - primary.topics().keys()):
             await self._ask(standby, partial(_delete_topic, name))
         standby.role = Role.STANDBY
-
-        async def progress(site: Site) -> tuple[verdicts.Offsets, list[int]]:
-            starts = await self._ask(site, lambda client: client.admin.list_offsets(book.EVENTS, "earliest"))
-            return await self._offsets(site, book.COPYING), starts
-
         deadline_ms = self._deadline_ms()
-        while (found := await progress(standby)) != (wanted := await progress(primary)):
+        while missing := await self._missing_positions(standby, primary):
             if self.world.now_ms >= deadline_ms:
-                self._report("standby-behind", f"the offsets and log starts are {found}, not {wanted}", "liveness")
+                self._report("standby-behind", missing, "liveness")
             await self.world.sleep_ms(SLOW_POLL_MS)
         for source in sources:
             source.is_stopping = False
             source.start()
-        await self.world.sleep_ms(self._rng.randint(*OVERLAP_MS) // 2)
+
+    async def _missing_positions(self, standby: Site, primary: Site) -> str:
+        """Say which committed offsets or log start offset the standby still lacks."""
+        found, wanted = [await self._offsets(site, book.COPYING) for site in (standby, primary)]
+        if found != wanted:
+            return f"group {book.COPYING} is at {found} instead of {wanted}"
+        (start,), (wanted_start,) = [
+            await self._ask(site, lambda client: client.admin.list_offsets(book.EVENTS, "earliest"))
+            for site in (standby, primary)
+        ]
+        # A crash of the primary may take its log start offset back.
+        is_right = wanted_start <= start <= self._book.trimmed[book.EVENTS]
+        return "" if is_right else f"{book.EVENTS} starts at {start} instead of {wanted_start}"
 
     async def _finish(self, site: Site, clients: list[Actor]) -> None:
         await self._stop_sources(clients)
@@ -282,6 +304,20 @@ class Drill:
         await self.world.sleep_ms(0)
 
     # -- processes ------------------------------------------------------------------------------------------------
+
+    def _start_faults(self, plans: Iterable[Plan]) -> asyncio.Task[None]:
+        """Inject a plan into each cluster."""
+
+        def clients() -> list[str]:
+            return [actor.process_name for actor in self._actors if not actor.is_finished]
+
+        injectors = [
+            Injector(site.world, plan, allowed, clients, site.world.stream("faults"))
+            for site, plan, allowed in zip(self.sites, plans, self._allowed, strict=True)
+        ]
+        self._injectors += injectors
+        self._faults_end_ms = self.world.now_ms + self._plan.duration_ms
+        return self.world.driver.spawn(for_each(injectors, Injector.run, count_max=2), name="faults")
 
     def _start(self, actor: Actor) -> Actor:
         self._actors.append(actor)
@@ -303,6 +339,7 @@ class Drill:
 
     def _follower(self, standby: Site, source: Site, name: str) -> Follower:
         follower = Follower(standby, source, self._ledger, name)
+        follower.book = self._book
         follower.follow_options = FollowOptions(interval_ms=self._story.interval_ms)
         return follower
 
@@ -369,6 +406,10 @@ def _not_following(follower: Follower) -> list[str]:
     if status is not None and status.state == "following":
         return []
     return [f"{follower.name} is {status and (status.state, status.problem)}; last error: {follower.last_error}"]
+
+
+def _administrator(clients: Iterable[Actor]) -> applications.Administrator:
+    return next(client for client in clients if isinstance(client, applications.Administrator))
 
 
 async def _delete_topic(name: str, client: Client) -> None:

@@ -73,6 +73,10 @@ class CommittedLog:
             if (marker := read_marker(batch.data, header)) is not None:
                 ended = undecided.pop(header.producer_id, [])
                 visible += ended if marker.control_type is ControlType.COMMIT else []
+                # The markers of older transactions may have been compacted or deleted.
+                for producer_id, batches in list(undecided.items()):
+                    if batches[0].header.base_offset < marker.stable_offset:
+                        visible += undecided.pop(producer_id)
             elif batch.has_data:
                 (undecided.setdefault(header.producer_id, []) if header.is_transactional else visible).append(batch)
         visible.sort(key=lambda batch: batch.header.base_offset)

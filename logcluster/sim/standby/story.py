@@ -9,9 +9,12 @@ from typing import Final
 
 from logcluster.sim.faults.kinds import FaultKind
 from logcluster.sim.faults.plan import Fault, Plan
+from logcluster.sim.standby.traps import FOLLOWER_CALLS
 
 SECOND_CLUSTER: Final = 1_000
 """Faults with this number or a higher one strike the second cluster."""
+LOSS: Final = SECOND_CLUSTER - 1
+"""The number of the fault that takes the first primary away."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,8 +29,9 @@ class Story:
         interval_ms: the time between two cuts of the follower.
         mishaps_per_s: how often a follower is killed, paused, cut off or started twice.
         interruptions: how many attempts of each promotion are stopped halfway.
-        leaves_stale_follower: a follower is paused before each promotion, and continues after it.
+        stale_calls: for each promotion, the call at which the follower is paused until it is over. Empty for none.
         moves_early: applications start on the new primary as soon as its first topic is open.
+        repeats_faults: the faults strike again during the second promotion, each on the other cluster.
     """
 
     is_forced: bool
@@ -37,8 +41,9 @@ class Story:
     interval_ms: int
     mishaps_per_s: float
     interruptions: int
-    leaves_stale_follower: bool
+    stale_calls: tuple[str, ...]
     moves_early: bool
+    repeats_faults: bool
 
     @staticmethod
     def draw(seed: int, duration_ms: int) -> Story:
@@ -53,8 +58,9 @@ class Story:
             interval_ms=rng.choice((100, 500, 1_500)),
             mishaps_per_s=rng.choice((0, 0.3, 1)),
             interruptions=rng.choice((0, 1, 1, 3)),
-            leaves_stale_follower=rng.random() < 0.5,
+            stale_calls=tuple(rng.choice(FOLLOWER_CALLS) if rng.random() < 0.6 else "" for _ in range(2)),
             moves_early=rng.random() < 0.5,
+            repeats_faults=rng.random() < 0.4,
         )
 
     def plan(self, draw: Callable[[str], Plan]) -> Plan:
@@ -67,7 +73,7 @@ class Story:
         faults = [*first.faults, *(replace(fault, number=SECOND_CLUSTER + fault.number) for fault in second.faults)]
         if self.loses_primary:
             lasts_ms = first.duration_ms - self.switch_ms
-            faults.append(Fault(self.switch_ms, FaultKind.POWER_LOSS, ("all",), {}, lasts_ms, SECOND_CLUSTER - 1))
+            faults.append(Fault(self.switch_ms, FaultKind.POWER_LOSS, ("all",), {}, lasts_ms, LOSS))
         return first.with_faults(faults)
 
 
@@ -77,3 +83,9 @@ def split(plan: Plan) -> tuple[Plan, Plan]:
         plan.with_faults(fault for fault in plan.faults if fault.number < SECOND_CLUSTER),
         plan.with_faults(fault for fault in plan.faults if fault.number >= SECOND_CLUSTER),
     )
+
+
+def swapped(plan: Plan) -> tuple[Plan, Plan]:
+    """Return the faults of each cluster for the other one, without the loss of the primary."""
+    first, second = split(plan.with_faults(fault for fault in plan.faults if fault.number != LOSS))
+    return second, first

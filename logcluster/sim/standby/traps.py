@@ -15,13 +15,17 @@ from logcluster.sim.event_loop import CURRENT_PROCESS, Schedulable
 from logcluster.sim.process import Process
 
 _OF_BOTH: Final = ("AppendBatches", "ImportState", "Produce", "EndTransaction")
-FOLLOWER_CALLS: Final = (*_OF_BOTH, "CreateTopics", "DeleteTopics", "AlterTopicConfig", "CreatePartitions")
+_ON_TOPICS: Final = ("CreateTopics", "DeleteTopics", "AlterTopicConfig", "CreatePartitions")
+FOLLOWER_CALLS: Final = (*_OF_BOTH, *_ON_TOPICS, "EndTransaction")
 PROMOTION_CALLS: Final = (*_OF_BOTH, "InitTransactions", "ClearState", "AlterTopicConfig", "AlterTopicConfig")
 
 
 @dataclass(slots=True)
 class Trap:
-    """Pauses a process before it calls `method` for the `calls_left`-th time."""
+    """Pauses a process before it calls `method` for the `calls_left`-th time.
+
+    A commit of the journal is still sent, because the interesting moment is the one before its consequences.
+    """
 
     method: str
     calls_left: int = 1
@@ -47,10 +51,6 @@ class Traps:
         """Set the only trap of a process."""
         self._traps[process] = trap
 
-    def clear(self) -> None:
-        """Remove the traps that have not sprung."""
-        self._traps.clear()
-
     @contextmanager
     def listening(self) -> Iterator[None]:
         """The block in which traps work."""
@@ -64,8 +64,10 @@ class Traps:
                 trap.calls_left -= 1
                 if trap.has_sprung and isinstance(process, Process):
                     del self._traps[process]
-                    process.pause()
-                    asyncio.get_running_loop().call_soon(send)
+                    # The connection writes a call in the next turn.
+                    now, later = (send, process.pause) if trap.method == "EndTransaction" else (process.pause, send)
+                    now()
+                    asyncio.get_running_loop().call_soon(later)
                     return
             send()
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from logcluster.core.metadata.image import EMPTY
+from logcluster.core.metadata.image import EMPTY, TopicImage
 from logcluster.record.header import read_header
 from logcluster.sim.invariants.history import PartitionHistory
 from logcluster.sim.standby.book import TABLE, Book
@@ -44,13 +44,20 @@ class Watch:
             if image is before:
                 continue
             self._images[site] = image
-            if site.role is not Role.PRIMARY:
+            if site.role is not Role.PRIMARY or not self._book.terms:
                 continue
             if (closed := site.closed_topics()) and (other.role is not Role.PROMOTING or self.is_forced):
                 self._report("standby-topic-changed", f"the primary {site.name} has read-only topics: {closed}")
-            for name in before.topic_ids:
-                if is_user_topic(name) and name not in image.topic_ids and name not in self._book.deleted:
-                    self._report("standby-topic-changed", f"topic {name} of the primary {site.name} was deleted")
+            for topic in before.topics.values():
+                if is_user_topic(topic.name) and (change := self._change(topic, image.topics.get(topic.topic_id))):
+                    self._report("standby-topic-changed", f"topic {topic.name} of the primary {site.name} was {change}")
+
+    def _change(self, before: TopicImage, after: TopicImage | None) -> str:
+        """Name a change of a topic that the current administrator has not requested."""
+        if after is None:
+            return "" if before.name in self._book.deleted else "deleted"
+        requested = {before.config.get("retention.ms"), *self._book.terms[-1].retentions}
+        return "" if after.config.get("retention.ms") in requested else "reconfigured"
 
     def on_node_running(self, node: object) -> None:
         """Nothing to check."""
