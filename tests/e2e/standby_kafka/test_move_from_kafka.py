@@ -228,6 +228,23 @@ def test_aborted_kafka_records_stay_hidden_across_a_restart_of_the_follower(kafk
     assert read(target.kafka_bootstrap, "payments") == shown
 
 
+def test_kafka_transactions_that_raise_the_epoch_are_copied_with_their_offsets(kafka, target):
+    """The Java client uses the protocol of KIP-890, and librdkafka the older one."""
+    create_topic(kafka.bootstrap, "ledger")
+    with ForeignClient("java", kafka.bootstrap) as member:
+        member.ask("join", group="ledger", topic="ledger", protocol="classic", id="ledger")
+        wait_until(lambda: member.ask("poll")["assigned"])
+        for number, commits in enumerate((True, False, True, False)):
+            records = [[0, None, None, str(number), [], int(time.time() * 1_000)]]
+            member.ask("transact", topic="ledger", records=records, offsets=[[0, number]], commit=commits)
+        member.ask("leave")
+    standby(target.bootstrap, "follow", "--source", f"kafka://{kafka.bootstrap}", "--topics", "ledger", "--once")
+    standby(target.bootstrap, "promote")
+    assert [record[2] for record in read(target.kafka_bootstrap, "ledger")] == [b"0", b"2"]
+    with connect(target.bootstrap) as client:
+        assert [committed.offset for committed in client.admin.groups.offsets("ledger").values()] == [2]
+
+
 def test_a_recreated_kafka_topic_is_copied_again(kafka, target):
     follow = ("follow", "--source", f"kafka://{kafka.bootstrap}", "--topics", "again", "--once")
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap})

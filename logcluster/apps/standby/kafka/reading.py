@@ -72,8 +72,6 @@ class BatchReader:
     ) -> Fetched:
         partition = asked.partition
         part = parts[partition]
-        if asked.offset != converter.fetch_offset:
-            raise LeaderNotAvailable(f"{partition} has meanwhile been fetched from another broker", hint="")
         if part.error_code == OffsetOutOfRange.code:
             return await self._locate(partition, converter, is_out_of_range=True)
         if part.error_code:
