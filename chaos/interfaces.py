@@ -43,6 +43,7 @@ CAPABILITIES: Final = (
     "ablation",
     "upgrade",
     "resize",
+    "object-store",
 )
 DiskOperation = Literal["read", "write", "sync", "rename", "any"]
 
@@ -71,6 +72,7 @@ class ClusterOptions:
         machines: brokers believe that they run on so many, broker *i* on machine *i* modulo `machines`; 0: nothing is
             said about it.
         spare_brokers: further brokers that are configured, and started only by `ResizableTarget.add_broker`.
+        store_endpoint: the only object store that the brokers' environment leads to; empty if there is none.
     """
 
     brokers: int = 3
@@ -81,6 +83,7 @@ class ClusterOptions:
     disk_bytes_max: int | None = None
     release: str = ""
     spare_brokers: int = 0
+    store_endpoint: str = ""
 
 
 class Target(Protocol):

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from chaos.full_disks import fill_disk
 from chaos.interfaces import CLIENTS, SLOW_TARGET_FACTOR, Target
+from chaos.object_store.run_store import RunStore, fail_store
 
 if TYPE_CHECKING:
+    from chaos.operations.standby import Standby
     from chaos.processes import ClientProcesses
 
 REPLACE_TIMEOUT_S: Final = 50.0
@@ -35,6 +37,8 @@ class ActiveFault:
     brokers: Sequence[int]
     options: Mapping[str, Any]
     rng: random.Random
+    standby: Standby | None = None
+    store: RunStore | None = None
     undo: list[Callable[[], Awaitable[None]]] = field(default_factory=list)
     """How to undo it, in this order."""
 
@@ -294,6 +298,23 @@ async def _client_pause(active: ActiveFault) -> str:
     return "paused " + ", ".join(names)
 
 
+async def _standby_kill(active: ActiveFault) -> str:
+    assert active.standby is not None
+    target = active.standby.target
+    broker_id = active.rng.choice(target.broker_ids)
+    active.undo.append(lambda: _restart(target, broker_id))
+    await target.kill(broker_id)
+    return f"killed broker {broker_id} of the standby"
+
+
+async def _follower_kill(active: ActiveFault) -> str:
+    assert active.standby is not None
+    await active.standby.catch_up()  # on a slow machine, every follower would otherwise die while it starts
+    active.undo.append(active.standby.start_follower)
+    await active.standby.kill_follower()
+    return "killed the standby's follower"
+
+
 KINDS: Final[Mapping[str, Kind]] = {
     "kill": Kind("killed with SIGKILL", "kill", _kill),
     "terminate": Kind("stopped with SIGTERM", "terminate", _terminate),
@@ -325,6 +346,12 @@ KINDS: Final[Mapping[str, Kind]] = {
         {"operation": "write", "error": "ENOSPC", "count": 50},
     ),
     "fill-disk": Kind("the disk is filled, then space is freed", "disk-full", fill_disk, {"room_by": "files"}),
+    "store-failure": Kind(
+        "the object store is slow or down, answers 403 or 503, or returns damaged data",
+        "object-store",
+        fail_store,
+        {"failure": "down"},
+    ),
     "clock-jump": Kind(
         "the wall clock jumps", "clock-jump", _clock_jump, {"by_ms": 3_600_000, "back": True}, is_availability=False
     ),
@@ -332,6 +359,8 @@ KINDS: Final[Mapping[str, Kind]] = {
     "client-kill": Kind(
         "client processes are killed", "client-kill", _client_kill, {"count": 1}, is_availability=False
     ),
+    "standby-kill": Kind("a broker of the standby is killed", "kill", _standby_kill, is_availability=False),
+    "standby-follower-kill": Kind("the standby's follower is killed", "kill", _follower_kill, is_availability=False),
     "client-pause": Kind(
         "client processes are paused, then resumed", "client-pause", _client_pause, {"count": 1}, is_availability=False
     ),

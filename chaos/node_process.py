@@ -19,6 +19,7 @@ import logcluster
 from chaos.control import ControlClient
 from chaos.node_faults import FaultsAtStart
 from chaos.node_links import address_of
+from chaos.object_store import dummy_environment
 from logcluster.devcluster.cluster import POLL_INTERVAL_MS, NodeProcesses, check_ports
 from logcluster.devcluster.layout import NodePlan, Settings, render_toml
 from logcluster.devcluster.processes import ProcessState, identify, inherited_environment, log_tail
@@ -52,6 +53,8 @@ class ChaosProcesses(NodeProcesses):
         self.controls: dict[int, ControlClient] = {}
         self.other_code: dict[int, Path] = {}
         """Folders with the packages of another version, by the brokers that run it when they start."""
+        self.store_endpoint = ""
+        """As in `ClusterOptions`."""
 
     def address(self, node_id: int) -> str:
         """Where clients and peers find a broker."""
@@ -135,6 +138,8 @@ class ChaosProcesses(NodeProcesses):
             roots = [other_code]  # Safeguards are switched off by name and by source text: those of this tree only.
         path = os.pathsep.join(filter(None, [*map(str, roots), os.environ.get("PYTHONPATH", "")]))
         environment = {**inherited_environment(), "PYTHONPATH": path, "PYTHONUNBUFFERED": "1", **self.environment()}
+        if self.store_endpoint:
+            environment = dummy_environment(self.store_endpoint, environment)
         if self._ablations:
             environment["LOGCLUSTER_PURE"] = "1"  # compiled functions cannot be changed
         with plan.log_path.open("ab") as log_file:

@@ -7,6 +7,7 @@
     verdict     histories merged, checked, reported
 
 If the operator took a backup, a second run restores it into a new cluster before the verdict, and must pass too.
+With a standby, the load ends with the loss of the whole cluster, and the second run continues on the promoted standby.
 
 Files are written as the run goes on, so a run that is cut short still says what happened.
 """
@@ -33,7 +34,9 @@ from chaos.histories import check_history, events_of, incidents, merge, missing_
 from chaos.identity import NOBODY, Identity
 from chaos.interfaces import SLOW_TARGET_FACTOR, ClusterOptions, FaultFailed, RunFiles, Target
 from chaos.kinds import KINDS, ActiveFault
+from chaos.object_store.run_store import RunStore
 from chaos.operations.restored import Backup, drained_values, inherited_history, record_offsets
+from chaos.operations.standby import Standby
 from chaos.operations.steps import Operator
 from chaos.processes import ClientProcesses
 from chaos.report import write_report
@@ -50,7 +53,7 @@ from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.devcluster.processes import log_tail
 from logcluster.model.errors import LogClusterError
 
-DRAIN_TIMEOUT_S: Final = 120.0
+DRAIN_GRACE_S: Final = 60.0
 PROOF_TIMEOUT_S: Final = 330.0
 ABLATED_DRAIN_MS: Final = 15_000
 """Without a safeguard, what was acknowledged may be gone for good, and is not waited for as long."""
@@ -82,7 +85,7 @@ class Run:
     Args:
         security: the cluster has TLS and users; None: it has neither.
         progress: called with a line for each thing that happens.
-        source: the finished run whose backup this one restores instead of creating topics and users.
+        source: the finished run whose backup or standby this one uses instead of creating topics and users.
     """
 
     def __init__(
@@ -114,22 +117,34 @@ class Run:
         self._began_ns = 0
         self._source = source
         self._backup: Backup | None = None
+        self._store: RunStore | None = None
+        self._client: Client | None = None
+        self._standby = Standby(target, RunFiles(self.files.restored)) if scenario.standby_brokers else None
+        self._is_promoted = source is not None and source._standby is not None
+        """The target is the source's standby, which is running."""
 
     async def execute(self) -> Outcome:
         """Do all of it; leaves nothing running, whatever happens. Cancellation: everything is ended, no verdict."""
+        try:
+            return await self._execute()
+        finally:
+            if self._standby is not None:
+                await self._standby.stop()
+
+    async def _execute(self) -> Outcome:
         self.files.directory.mkdir(parents=True, exist_ok=True)
         self.files.histories.mkdir(exist_ok=True)
         self._look_ahead()
         async with AsyncExitStack() as stack:
             self._history = HistoryWriter(self.files.histories / "suite.jsonl", "suite")
             stack.callback(self._history.close)
+            self._store = RunStore.start(stack) if self.scenario.object_store else None
             stack.push_async_callback(self.target.stop)
-            self._progress("starting the cluster")
-            await self.target.start(self._cluster_options(), self.files.nodes)
+            await self._start_clusters()
             self._write_run()
             clients = ClientProcesses(self.target, self.files.histories, identity_of=self._identity)
             stack.push_async_callback(clients.kill_all)
-            client = await self._prepare(stack, clients)
+            client = self._client = await self._prepare(stack, clients)
             watch = ClusterWatch(self.target, client, groups=self._groups(), path=self.files.states)
             await watch.look()
             watching = asyncio.create_task(watch.run())
@@ -138,25 +153,26 @@ class Run:
                 changing = self._security.keep_changing(client, self._topics, Random(self.seed))
                 stack.callback(asyncio.create_task(changing).cancel)
             await self._run_each(clients, self.scenario.preparations, "preparing")
+            if self._standby is not None:
+                await self._standby.catch_up()
             await self._load(watch, clients)
+            if self._standby is not None:
+                await self._fail_over(self._standby)
             await self._settle(watch)
             if self.scenario.release:
                 await self._end_upgrade(client, watch, clients)
-            await clients.stop([name for name, worker in WORKLOADS.items() if worker.ends_with_faults])
+            ending = [name for name, worker in WORKLOADS.items() if worker.ends_with_faults]
+            await clients.stop([*ending, *self.scenario.stopped_before_proofs])
             await self._run_each(clients, self.scenario.proofs, "verifying")
             self._progress("stopping the clients")
             await clients.stop()
-            self._progress("reading all partitions")
-            ends = promised_ends(events_of(self._histories()))
-            options: dict[str, Any] = {"topics": self._topics, "ends": ends}
-            if self.scenario.ablations:
-                options["timeout_ms"] = ABLATED_DRAIN_MS
-            drained = await clients.run_to_end("drain", "drain", options, self.seed, DRAIN_TIMEOUT_S)
-            if not drained:
-                self._problems.append("the final read of all partitions was incomplete")
+            await self._drain(clients)
             self._problems += [f"a client failed: {crash}" for crash in clients.crashes]
             if self._security is not None and not self._security.change_count:
                 self._problems.append("no permissions were changed during the run")
+            if self._store is not None:
+                self._progress("deleting the topics")
+                self._problems += await self._store.finish(client)
         if self._backup is not None:
             await self._check_backup()
         if self._source is not None:
@@ -172,10 +188,19 @@ class Run:
 
     # -- before --------------------------------------------------------------------------------------------------
 
+    async def _start_clusters(self) -> None:
+        if not self._is_promoted:
+            self._progress("starting the cluster")
+            await self.target.start(self._cluster_options(), self.files.nodes)
+        if self._standby is not None:
+            self._progress("starting the standby")
+            scenario = self.scenario
+            await self._standby.start(ClusterOptions(brokers=scenario.standby_brokers, settings=scenario.settings))
+
     async def _prepare(self, stack: AsyncExitStack, clients: ClientProcesses) -> Client:
         """Create or restore the users and topics, and connect as the administrator."""
         source, bootstrap = self._source, self.target.bootstrap()
-        if source is not None:
+        if source is not None and not self._is_promoted:
             self._progress("restoring the backup")
             await clients.run_command("backup", "restore", str(source.files.backup), timeout_s=RESTORE_TIMEOUT_S)
         elif self._security is not None:
@@ -211,6 +236,8 @@ class Run:
         if missing:
             why = "; ".join(self._skipped[name] for name in missing)
             raise FaultFailed(f"the target {self.target.name} cannot run {self.scenario.name}: {why}")
+        if self._standby is not None and (self._security is not None or self.target.name != self._standby.target.name):
+            raise FaultFailed(f"a standby requires --target {self._standby.target.name}, without --secure")
         if self._security is not None and (self.target.name not in SECURE_TARGETS or self.scenario.release):
             raise FaultFailed(
                 f"--secure requires --target {' or '.join(sorted(SECURE_TARGETS))}, and a scenario without a `release`"
@@ -220,15 +247,17 @@ class Run:
         scenario = self.scenario
         brokers_max = max(scenario.brokers + scenario.added_brokers, scenario.restored_brokers)
         secure = {} if self._security is None else self._security.settings(brokers_max)
+        tiering = {} if self._store is None else {"tiering": self._store.settings()}
         return ClusterOptions(
             brokers=scenario.brokers,
             machines=scenario.machines,
-            settings={**scenario.settings, **secure},
+            settings={**scenario.settings, **secure, **tiering},
             is_disk_lazy=scenario.lazy_disk,
             ablations=tuple(scenario.ablations),
             disk_bytes_max=scenario.disk_mib_max << 20 or None,
             release=scenario.release,
             spare_brokers=scenario.added_brokers,
+            store_endpoint="" if self._store is None else self._store.proxy.endpoint,
         )
 
     def _write_run(self) -> None:
@@ -288,7 +317,7 @@ class Run:
                 await clients.add(name, kind.workload, options, self.seed * 100 + names.total())
         await self._wait_for_clients(clients)
         began_s = time.monotonic()
-        turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        turns: defaultdict[int | str, asyncio.Lock] = defaultdict(asyncio.Lock)
         async with asyncio.TaskGroup() as strikes:  # whatever ends it, every fault is undone before it is left
             end_s = began_s + scenario.duration_s
             operating = strikes.create_task(self._operate(clients, end_s)) if scenario.operations else None
@@ -296,13 +325,15 @@ class Run:
                 await self._wait_until(began_s + at_s, clients, unless=operating)
                 if operating is not None and operating.done():
                     break
-                turn = turns[0 if scenario.in_turn else id(fault)]
+                turn = turns[fault.kind if fault.kind == "store-failure" else 0 if scenario.in_turn else id(fault)]
                 strikes.create_task(self._strike_in_turn(turn, fault, watch, clients))
             await self._wait_until(end_s, clients, unless=operating)
 
     async def _operate(self, clients: ClientProcesses, end_s: float) -> None:
         """Carry out the operations in order. They are recorded like faults, so the report relates gaps to them."""
-        operator = Operator(self.target, clients, self.files.backup)
+        operator = Operator(
+            self.target, clients, self.files.backup, client=self._client, disk_mib=self.scenario.disk_mib_max
+        )
         for operation in self.scenario.operations:
             await asyncio.sleep(operation.after_s)
             self._fault_number += 1
@@ -357,7 +388,8 @@ class Run:
         if not brokers and fault.role != "clients":
             self._note(number, fault, "skipped", [], f"no broker currently has the role {fault.role}")
             return ()
-        active = ActiveFault(self.target, clients, brokers, {**kind.options, **fault.options}, rng)
+        options = {**kind.options, **fault.options}
+        active = ActiveFault(self.target, clients, brokers, options, rng, self._standby, self._store)
         began_s = time.monotonic()
         self._note(number, fault, "begin", brokers, "")
         try:
@@ -396,6 +428,25 @@ class Run:
             file.write(json.dumps(line) + "\n")
 
     # -- after ---------------------------------------------------------------------------------------------------
+
+    async def _drain(self, clients: ClientProcesses) -> None:
+        self._progress("reading all partitions")
+        limit_s = self.scenario.drain_s_max
+        options = {
+            "topics": self._topics,
+            "ends": promised_ends(events_of(self._histories())),
+            "timeout_ms": ABLATED_DRAIN_MS if self.scenario.ablations else int(limit_s * 1_000),
+        }
+        if not await clients.run_to_end("drain", "drain", options, self.seed, limit_s + DRAIN_GRACE_S):
+            self._problems.append("the final read of all partitions was incomplete")
+
+    async def _fail_over(self, standby: Standby) -> None:
+        self._fault_number += 1
+        number, entry, brokers = self._fault_number, Fault(kind="fail-over", role="all"), self.target.broker_ids
+        self._progress("losing the cluster, and promoting the standby")
+        self._note(number, entry, "begin", brokers, "")
+        self._backup = await standby.take_over()
+        self._note(number, entry, "end", brokers, "all brokers killed; logcluster standby promote --force")
 
     async def _settle(self, watch: ClusterWatch) -> None:
         self._progress("healing")
@@ -452,7 +503,7 @@ class Run:
     async def _check_backup(self) -> None:
         restored = Run(
             self.scenario.after_restore(),
-            self.target,
+            self.target if self._standby is None else self._standby.target,
             self.files.restored,
             seed=self.seed + 1,
             security=self._security,

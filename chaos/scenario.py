@@ -23,8 +23,8 @@
 Topics whose names begin with `filler-` are only there: nobody writes to them, and reports leave them out.
 
 A fault with `every_s` strikes again and again until `until_s` (the end of the run by default). With `in_turn` faults
-never overlap: each waits until the one before it was undone. Unknown names, kinds, roles and options are refused when
-the file is read.
+never overlap: each waits until the one before it was undone. Failures of the object store wait only for each other.
+Unknown names, kinds, roles and options are refused when the file is read.
 
 `[[operations]]` are an operator's steps. They run in order, beside the faults, and the load ends after the last one;
 `duration_s` is then their time limit.
@@ -121,7 +121,14 @@ class TakeBackup(_Operation, frozen=True, kw_only=True, tag="backup"):
     """Takes a backup. After the run, the latest one is restored into a new cluster, where the workloads continue."""
 
 
-Operation = AddBroker | Decommission | Command | TakeBackup
+class OutgrowDisks(_Operation, frozen=True, kw_only=True, tag="outgrow-disks"):
+    """Waits until a topic's records in the object store exceed `times` the size of all brokers' disks together."""
+
+    topic: str
+    times: int
+
+
+Operation = AddBroker | Decommission | Command | TakeBackup | OutgrowDisks
 
 
 class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -147,6 +154,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         settings: additions to every node.toml, as section -> key -> value.
         lazy_disk: whether a killed broker loses its unsynced data; required for power loss.
         disk_mib_max: size of each broker's filesystem; 0 is unlimited.
+        object_store: whether the brokers have a store. At the end, all topics are deleted, and it must become empty.
         excuses: "power-loss" or "disk-damage". Topics without guarantees under these faults are not checked.
         release: a commit whose code all brokers start with (see `chaos.releases`). The run fails unless `upgrade`
             faults move all brokers to the current code and the feature level rises.
@@ -155,7 +163,10 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         expected_anomalies: with ablations, the run passes if at least one of these is found.
         preparations: clients that run to completion before the other clients start. Each must succeed.
         proofs: clients that run to completion after the faults, while the other clients continue. Each must succeed.
+        stopped_before_proofs: workloads that end with the faults, and not with the run.
         restored_brokers: the size of the cluster into which a backup is restored.
+        standby_brokers: the size of a standby, which is promoted by force at the end of the load; 0 for none.
+        drain_s_max: the time limit for the final read of all partitions.
     """
 
     name: str
@@ -166,19 +177,23 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     settings: dict[str, dict[str, Any]] = {}
     lazy_disk: bool = False
     disk_mib_max: int = 0
+    object_store: bool = False
     release: str = ""
     in_turn: bool = False
     topics: dict[str, Topic] = {}
     preparations: list[Clients] = []
     clients: list[Clients] = []
     proofs: list[Clients] = []
+    stopped_before_proofs: list[str] = []
     faults: list[Fault] = []
     operations: list[Operation] = []
     restored_brokers: int = 3
+    standby_brokers: int = 0
     bounds: Bounds = Bounds()
     ablations: list[str] = []
     expected_anomalies: list[str] = []
     settle_s_max: float = 60.0
+    drain_s_max: float = 60.0
     tags: list[str] = []
 
     @property
@@ -191,11 +206,12 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
         Members of plain groups stay out, because the checker would compare their epochs with those of the source.
         """
+        cluster = "its promoted standby" if self.standby_brokers else "a cluster restored from its backup"
         return Scenario(
             name=f"{self.name}-restored",
-            description=f"the workloads of {self.name} continue on a cluster restored from its backup",
+            description=f"the workloads of {self.name} continue on {cluster}",
             duration_s=RESTORED_DURATION_S,
-            brokers=self.restored_brokers,
+            brokers=self.standby_brokers or self.restored_brokers,
             settings=self.settings,
             topics=self.topics,
             clients=[clients for clients in self.clients if clients.workload != "group"],
@@ -209,6 +225,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         needed += ["ablation"] if self.ablations else []
         needed += ["upgrade"] if self.release else []
         needed += ["disk-full"] if self.disk_mib_max else []
+        needed += ["object-store"] if self.object_store else []
         needed += ["resize"] if self.operations else []
         return list(dict.fromkeys(needed))
 
@@ -219,6 +236,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             "ablation": bool(self.ablations),
             "upgrade": bool(self.release),
             "disk-full": bool(self.disk_mib_max),
+            "object-store": self.object_store,
             "resize": bool(self.operations),
         }
         return {name for name, is_wanted in wanted.items() if is_wanted}
@@ -259,6 +277,13 @@ def parse(text: str, *, where: str) -> Scenario:
         problems.append(f"duration_s must be above 0, not {scenario.duration_s}")
     if not scenario.release and any(fault.kind in ("upgrade", "downgrade") for fault in scenario.faults):
         problems.append("upgrade faults require a `release`")
+    if not scenario.standby_brokers and any(fault.kind.startswith("standby-") for fault in scenario.faults):
+        problems.append("faults of the standby require `standby_brokers`")
+    if not scenario.object_store and any(fault.kind == "store-failure" for fault in scenario.faults):
+        problems.append("store-failure requires `object_store`")
+    outgrows = any(isinstance(operation, OutgrowDisks) for operation in scenario.operations)
+    if outgrows and not (scenario.object_store and scenario.disk_mib_max):
+        problems.append("outgrow-disks requires `object_store` and `disk_mib_max`")
     if not scenario.topics or not scenario.clients:
         problems.append("at least one topic and one [[clients]] entry are required")
     if problems:

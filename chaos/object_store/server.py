@@ -31,11 +31,11 @@ def why_no_seaweedfs() -> str:
     return ""
 
 
-def dummy_environment(endpoint: str) -> dict[str, str]:
-    """A copy of this process's environment that leads S3 clients only to `endpoint`, with the dummy keys."""
+def dummy_environment(endpoint: str, base: Mapping[str, str] = os.environ) -> dict[str, str]:
+    """A copy of an environment that leads S3 clients only to `endpoint`, with the dummy keys."""
     kept = {
         name: value
-        for name, value in os.environ.items()
+        for name, value in base.items()
         if not name.startswith(("AWS_", "AZURE_", "GOOGLE_")) and not name.lower().endswith("_proxy")
     }
     return kept | {
@@ -91,6 +91,7 @@ def seaweedfs(folder: Path, bucket: str) -> Iterator[str]:
             env={"PATH": os.environ["PATH"]},
             stdout=log,
             stderr=log,
+            start_new_session=True,  # like the brokers, so that it has its own share of the CPUs
         )
     try:
         deadline_s = time.monotonic() + START_TIMEOUT_S

@@ -10,9 +10,12 @@ from pathlib import Path
 from typing import Final, assert_never, cast
 
 from chaos.interfaces import ResizableTarget, Target
+from chaos.object_store.run_store import wait_until_stored
 from chaos.operations.restored import Backup
 from chaos.processes import ClientProcesses
-from chaos.scenario import AddBroker, Command, Decommission, Operation, TakeBackup
+from chaos.scenario import AddBroker, Command, Decommission, Operation, OutgrowDisks, TakeBackup
+from logcluster.client.client import Client
+from logcluster.model.limits import MIB
 
 ATTEMPT_S: Final = 120
 
@@ -22,9 +25,15 @@ class Operator:
 
     Args:
         backup_location: the folder for backups.
+        client: connected as the administrator.
+        disk_mib: the size of each broker's filesystem.
     """
 
-    def __init__(self, target: Target, clients: ClientProcesses, backup_location: Path) -> None:
+    def __init__(
+        self, target: Target, clients: ClientProcesses, backup_location: Path, *, client: Client | None, disk_mib: int
+    ) -> None:
+        self._client = client
+        self._disk_mib = disk_mib
         self._target = target
         self._clients = clients
         self._backup_location = backup_location
@@ -52,6 +61,12 @@ class Operator:
                 await self._run(["backup", "create", str(self._backup_location)], timeout_s)
                 self.backup = Backup(self._backup_location, began_ns, time.monotonic_ns())
                 return "logcluster backup create"
+            case OutgrowDisks(topic=topic, times=times):
+                assert self._client is not None
+                disks_mib = self._disk_mib * len(self._target.broker_ids)
+                size_bytes = times * disks_mib * MIB
+                size_bytes = await wait_until_stored(self._client, topic, size_bytes=size_bytes, timeout_s=timeout_s)
+                return f"the store holds {size_bytes // MIB} MiB of {topic}; all disks together have {disks_mib} MiB"
             case _:
                 assert_never(operation)
 

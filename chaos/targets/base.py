@@ -22,6 +22,7 @@ from logcluster.model.errors import LogClusterError
 DAMAGE_WAIT_S: Final = 6.0
 """How long to wait for a batch below a recovery point; brokers move those every 5 s."""
 DAMAGE_POLL_S: Final = 0.1
+STORE_ON_LOOPBACK: Final = "the object store listens only on loopback; use --target processes"
 FILLER_FILE: Final = "other-program"
 _CAP_SYS_ADMIN: Final = 21
 

@@ -20,7 +20,7 @@ from chaos.network import PREFIX, NamespaceNetwork, why_no_namespaces
 from chaos.node_link_table import End
 from chaos.node_links import PREFIX_VARIABLE, address_of
 from chaos.node_process import ChaosProcesses
-from chaos.targets.base import capabilities
+from chaos.targets.base import STORE_ON_LOOPBACK, capabilities
 from chaos.targets.processes import ProcessTarget
 from logcluster.devcluster.layout import NodePlan
 from logcluster.devcluster.probe import PROBE_TIMEOUT_MS, Readiness, readiness
@@ -76,7 +76,7 @@ class NamespaceTarget(ProcessTarget):
             return capabilities({item.name: why for item in known})
         notes = {item.name: item.reason for item in known if item.is_supported and item.name not in _KERNEL}
         return capabilities(
-            {item.name: item.reason for item in known if not item.is_supported},
+            {item.name: item.reason for item in known if not item.is_supported} | {"object-store": STORE_ON_LOOPBACK},
             {**notes, **dict.fromkeys(_KERNEL, "injected by the kernel, between the hosts")},
         )
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 from chaos.interfaces import CAPABILITIES, Capability, ClusterOptions, DiskOperation, FaultFailed, RunFiles
 from chaos.kubectl import Pods, exit_code, is_ready, namespace, running_container, statefulset, why_no_pods
 from chaos.node_link_table import End
-from chaos.targets.base import capabilities
+from chaos.targets.base import STORE_ON_LOOPBACK, capabilities
 
 READY_TIMEOUT_S: Final = 300.0
 POLL_S: Final = 0.5
@@ -57,6 +57,7 @@ class PodTarget:
             return capabilities(dict.fromkeys(CAPABILITIES, why))
         links = ("cut", "cut-one-way", "delay", "bandwidth", "reset")
         unsupported = {name: _LINKS if name in links else _INSIDE for name in CAPABILITIES if name not in POSSIBLE}
+        unsupported["object-store"] = STORE_ON_LOOPBACK
         return capabilities({**unsupported, "pause": _PAUSE}, {"kill": "every second kill also replaces the pod"})
 
     # -- life -------------------------------------------------------------------------------------------------------

@@ -27,6 +27,7 @@ from chaos.node_hurt_disk import Area
 from chaos.node_link_table import End
 from chaos.node_process import ChaosProcesses
 from chaos.node_remote import RemoteFaults, ruler_of
+from chaos.object_store import why_no_seaweedfs
 from chaos.releases import for_release, take_release, why_no_release
 from chaos.targets.base import (
     FILLER_FILE,
@@ -84,7 +85,7 @@ class ProcessTarget:
         if sys.platform != "linux":
             why = "needs Linux: all of 127.0.0.0/8, /proc, and processes that exit with their parent"
             return capabilities(dict.fromkeys(CAPABILITIES, why))
-        unsupported = {"disk-full": why_no_mounts(), "upgrade": why_no_release()}
+        unsupported = {"disk-full": why_no_mounts(), "upgrade": why_no_release(), "object-store": why_no_seaweedfs()}
         return capabilities({name: why for name, why in unsupported.items() if why}, _NOTES)
 
     # -- life -------------------------------------------------------------------------------------------------------
@@ -108,6 +109,7 @@ class ProcessTarget:
         self._retired.clear()
         self._spare = [plan.node_id for plan in plans[options.brokers :]]
         self._processes = self._make_processes(plans)
+        self._processes.store_endpoint = options.store_endpoint
         self._faults.attach(self._processes)
         if self._release is not None:
             self._processes.other_code = dict.fromkeys(self.broker_ids, self._release)

@@ -21,6 +21,7 @@ from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
 from logcluster.model.errors import LogClusterError
+from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.model.names import DEAD_LETTER_TOPICS
 
 POLL_MS: Final = 200
@@ -94,7 +95,8 @@ class DrainWorker(Worker):
         topics = [*self.options.topics, *(topic for topic, _ in names_of(list(self.options.ends)))]
         if not self.options.is_only:
             names = [name for name in await client.admin.list_topics() if not name.startswith(OTHER_FORMATS)]
-            topics += [name for name in names if name not in (*REGISTRY_TOPICS, RECURRING_TOPIC, MQTT_TOPIC)]
+            others = (*REGISTRY_TOPICS, RECURRING_TOPIC, MQTT_TOPIC, STANDBY_JOURNAL_TOPIC)
+            topics += [name for name in names if name not in others]
         ends: dict[str, int] = {}
         for topic in dict.fromkeys(topics):
             found = await client.admin.list_offsets(topic, "latest")

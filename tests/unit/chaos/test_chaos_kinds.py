@@ -5,11 +5,13 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
 from chaos.interfaces import CLIENTS, FaultFailed, Target
 from chaos.kinds import KINDS, ActiveFault
+from chaos.object_store.run_store import RunStore
 from chaos.processes import ClientProcesses
 from chaos.roles import ROLES, ClusterState
 
@@ -67,6 +69,21 @@ class FakeClients:
         self.commands.append(words)
 
 
+class FakeStandby:
+    """Its follower counts as a broker of the target, so that a fault must start it again."""
+
+    def __init__(self, target: FakeTarget) -> None:
+        self.target = target
+
+    async def catch_up(self) -> None: ...
+
+    async def kill_follower(self) -> None:
+        await self.target.kill(-1)
+
+    async def start_follower(self) -> None:
+        await self.target.start_broker(-1)
+
+
 async def strike(kind: str, brokers: Sequence[int], target: FakeTarget, **options: Any) -> ActiveFault:
     made = ActiveFault(
         cast("Target", target),
@@ -74,6 +91,8 @@ async def strike(kind: str, brokers: Sequence[int], target: FakeTarget, **option
         brokers,
         {**KINDS[kind].options, "pause_s": 0.0, **options},
         random.Random(1),
+        cast("Any", FakeStandby(target)),
+        RunStore(cast("Any", Mock(failed_count=0))),
     )
     assert await KINDS[kind].begin(made)
     return made

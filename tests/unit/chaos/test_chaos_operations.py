@@ -158,3 +158,14 @@ def test_the_restored_cluster_must_pass_the_same_proofs():
     restored = scenario.after_restore()
     assert (restored.brokers, restored.faults, restored.operations) == (2, [], [])
     assert restored.proofs == scenario.proofs != []
+
+
+def test_faults_of_a_standby_require_one():
+    with pytest.raises(ScenarioError, match="standby_brokers"):
+        parse('name = "a"\ndescription = "b"\n[[faults]]\nkind = "standby-kill"', where="here")
+
+
+async def test_a_standby_is_refused_on_a_target_that_it_cannot_reach(tmp_path):
+    run = Run(load("standby"), SimpleNamespace(name="pods", preflight=list), tmp_path, seed=1)
+    with pytest.raises(FaultFailed, match="requires --target processes"):
+        await run.execute()
