@@ -80,11 +80,12 @@ class Copier:
     """One run of the stream.
 
     Attributes:
-        cut_ms: how long the source was busy with the last cut.
+        cut_ms: the shorter duration of the last two cuts. A single slow one has usually waited for an election.
     """
 
     def __init__(self, client: Client, source: Source, journal: Journal, recopy: tuple[str, ...]) -> None:
         self.cut_ms = 0
+        self._last_cut_ms = 0
         self._client = client
         self._context = client._open()
         self._source = source
@@ -160,7 +161,8 @@ class Copier:
             raise SourceFailed(error) from error
         if source_id != head.source_id:
             raise StandbyRefused(f"the source has become cluster {source_id}; it was cluster {head.source_id}")
-        self.cut_ms = clock.monotonic_ms() - started_ms
+        took_ms = clock.monotonic_ms() - started_ms
+        self.cut_ms, self._last_cut_ms = min(took_ms, self._last_cut_ms), took_ms
         unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
         self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
         return cut

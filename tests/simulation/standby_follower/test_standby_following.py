@@ -214,6 +214,31 @@ def test_the_journal_stays_small_and_unchanged_state_is_not_written_again(monkey
     play(script)
 
 
+def test_only_cuts_that_are_slow_repeatedly_lengthen_the_interval():
+    async def script(primary, standby):
+        delays_ms, starts_ms = [0, 2_000, 0, 2_000, 2_000, 0], []
+
+        def slowed(source):
+            original = source.cut
+
+            async def cut(write_section):
+                starts_ms.append(primary.world.now_ms)
+                await primary.world.sleep_ms(delays_ms.pop(0) if delays_ms else 0)
+                return await original(write_section)
+
+            source.cut = cut
+            return source
+
+        await primary.admin.create_topic("a", partitions=1)
+        await standby.follow_once(primary)
+        standby.start_follower(primary, wrap=slowed)
+        await primary.world.wait(lambda: not delays_ms, timeout_ms=60_000, what="six cuts have started")
+        assert starts_ms[2] - starts_ms[1] < 3_000
+        assert starts_ms[5] - starts_ms[4] >= 8_000
+
+    play(script)
+
+
 def test_a_source_that_has_become_another_cluster_deletes_nothing():
     def replaced(source):
         answers = iter(["east"])
