@@ -161,6 +161,8 @@ class Run:
             await self._settle(watch)
             if self.scenario.release:
                 await self._end_upgrade(client, watch, clients)
+            if self.scenario.stopped_before_proofs:  # a client that was just restarted cannot stop cleanly yet
+                await self._wait_for_clients(clients)
             ending = [name for name, worker in WORKLOADS.items() if worker.ends_with_faults]
             await clients.stop([*ending, *self.scenario.stopped_before_proofs])
             await self._run_each(clients, self.scenario.proofs, "verifying")
