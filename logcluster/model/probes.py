@@ -26,6 +26,7 @@ PROBES: Final[Mapping[str, str]] = {
     "tiering.garbage.swept": "a sweep found an object that no revision lists",
     "tiering.garbage.revision_forced": "a revision was committed to rule out a failed attempt",
     "tiering.local_start.advanced": "a leader gave up local records of a tiered partition",
+    "tiering.append.waits_for_uploads": "a batch was refused until uploads free disk space",
     "tiering.work.failed": "an upload, a deletion or its commit failed",
     "tiering.read.overtaken_by_local_deletion": "a local read was repeated in the object store",
     "tiering.leader.restarted_after_remote": "a new leader's log lacked records that the object store has",

@@ -173,6 +173,7 @@ class Leadership(Role[int]):
             InvalidTransactionState: see `check_transaction`; nothing was written.
             NotEnoughReplicas: `acks_all`, and the in-sync set is below its minimum; nothing was written.
             DiskFull, LeaderNotAvailable: see `_refuse_full`; nothing was written.
+            RemoteStorageUnavailable: see `LeaderTier.check_room`; nothing was written.
             QueueFull, LeaderNotAvailable: `guard` refused the batch; nothing was written.
             TopicReadOnly: the topic belongs to a standby; nothing was written.
             StorageFailure: the disk failed; the outcome is unknown and the log directory stops.
@@ -245,6 +246,8 @@ class Leadership(Role[int]):
         space = self.replica.space
         try:
             self.replica.check_writable()
+            if self.tier is not None:
+                self.tier.check_room()
             if space is not None and space.room >= _FULL:
                 self._refuse_full()
             if acks_all:
@@ -265,6 +268,8 @@ class Leadership(Role[int]):
             if self.is_over:
                 raise self._over()
             replica.check_writable()
+            if self.tier is not None:
+                self.tier.check_room()
             size_bytes = sum([len(batch) for batch, _ in batches])
             if replica.space is not None and replica.space.take(size_bytes) >= _FULL:
                 self._refuse_full()
@@ -346,6 +351,8 @@ class Leadership(Role[int]):
         """
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
+        if self.tier is not None:
+            self.tier.check_room()
         if replica.space is not None and replica.space.take(len(data)) >= _FULL:
             self._refuse_full()
         state.check_can_commit()

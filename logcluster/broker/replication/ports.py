@@ -80,6 +80,9 @@ class LeaderTier(StateMachine, Protocol):
     def check(self) -> None:
         """Start whatever work is due. Does not wait."""
 
+    def check_room(self) -> None:
+        """Raise `RemoteStorageUnavailable` if producers must wait for uploads, because a disk is short of space."""
+
     def may_skip_uploaded(self, follower_id: int) -> bool:
         """Whether this follower can rely on the object store for the uploaded records."""
 

@@ -16,7 +16,7 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.tiering import local_log
 from logcluster.broker.tiering.writer import RemoteWriter, Services
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.errors import LogClusterError, OffsetNotAvailable
+from logcluster.model.errors import LogClusterError, OffsetNotAvailable, RemoteStorageUnavailable
 from logcluster.model.probes import probe
 from logcluster.model.tiering.remote_log import RemoteLog
 
@@ -54,6 +54,26 @@ class LedPartition:
             if task is not None:
                 task.cancel()
         self._services.status.forget(self._replica.topic_partition)
+
+    def check_room(self) -> None:
+        """Full disks would fail the producers, and move the leadership, which cancels the uploads that free space."""
+        if self._is_short_of_space() and not self._is_failing and self._is_behind():
+            probe("tiering.append.waits_for_uploads")
+            raise RemoteStorageUnavailable(
+                "records arrive faster than they are uploaded, and a disk is nearly full",
+                hint="retry; if this persists, write more slowly, or raise tiering.uploads_max",
+            )
+
+    def _is_short_of_space(self) -> bool:
+        state = self._leadership.state
+        is_own_short = self._services.replicas.disk_room is not DiskSpaceLevel.PLENTY
+        return is_own_short or state.has_full_member or state.has_member_short_of_space()
+
+    def _is_behind(self) -> bool:
+        try:
+            return self._writer.is_behind
+        except OSError:
+            return False  # `check` reports it
 
     def may_skip_uploaded(self, follower_id: int) -> bool:
         return self._relies_on_store and not self._is_failing and self._services.sharing.is_shared_with(follower_id)
@@ -117,9 +137,6 @@ class LedPartition:
 
     def _locally_expired_offset(self) -> int:
         replica, config = self._replica, self._replica.config
-        is_short_of_space = (
-            self._services.replicas.disk_room is not DiskSpaceLevel.PLENTY or self._leadership.state.has_full_member
-        )
         # While the store fails, the local copies are the only readable ones.
         if not self._relies_on_store or self._is_failing or self.unshared_replicas():
             return 0
@@ -128,7 +145,7 @@ class LedPartition:
             replica.remote.end_offset,
             now_ms=self._clock.now_ms(),
             retention_ms=config.local_retention_ms,
-            retention_bytes=0 if is_short_of_space else config.local_retention_bytes,
+            retention_bytes=0 if self._is_short_of_space() else config.local_retention_bytes,
         )
 
     # -- the start offset --------------------------------------------------------------------------------------------

@@ -70,6 +70,12 @@ class RemoteWriter:
     def has_work(self) -> bool:
         return self._must_prune() or self._is_sweep_due or self._next_upload() is not None
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether more than one segment could be uploaded now. One is normal, just after it was closed."""
+        upload = self._next_upload()
+        return upload is not None and self._next_upload(upload.offsets.stop) is not None
+
     async def work(self) -> None:
         """Do one round of what is due. Cancellation: objects may be left for a sweep."""
         replica = self._replica

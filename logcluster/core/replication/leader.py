@@ -182,6 +182,13 @@ class LeaderState:
                 in_sync_replicas=self.in_sync_replicas, min_in_sync_replicas=self.effective_min_in_sync_replicas
             )
 
+    def has_member_short_of_space(self) -> bool:
+        """Whether the disk of an in-sync follower is nearly full."""
+        return any(
+            remote.room is not DiskSpaceLevel.PLENTY and remote.broker_id in self.in_sync_replicas
+            for remote in self._remotes.values()
+        )
+
     def has_successor_with_room(self) -> bool:
         """Could another in-sync replica lead and take what this one has no room for?"""
         return any(

@@ -12,6 +12,8 @@ from logcluster.model import errors
 from logcluster.runtime.disk import InlineDisk
 from logcluster.wire.status import error_from_detail
 
+RESERVE_BYTES = 1 << 20
+
 
 async def read_values(cluster):
     return [record[3] for record in (await log_of(cluster.client, "t"))[2]]
@@ -144,6 +146,20 @@ def test_nothing_leaves_the_disk_while_the_store_fails():
         assert await read_values(cluster) == values(30)
 
     play_tiered(script)
+
+
+def test_producers_that_outrun_the_uploads_wait_instead_of_filling_the_disks():
+    async def script(cluster):
+        await cluster.create({"local.retention.bytes": -2})
+        cluster.bucket.latency_ms_max = 600
+        for node in cluster.running():
+            node.disk.capacity_bytes = node.disk.used_bytes() + 3 * RESERVE_BYTES
+        records = [b"%04d" % number + b"x" * 20_000 for number in range(200)]
+        await cluster.send(records)
+        assert cluster.leader.log.leader_epochs.latest == 0
+        assert await read_values(cluster) == records
+
+    play_tiered(script, brokers=3, settings={"data.reserve_bytes": RESERVE_BYTES, "data.segment_bytes_max": 50_000})
 
 
 def test_a_store_that_hangs_does_not_delay_the_other_partitions_of_a_fetch():
