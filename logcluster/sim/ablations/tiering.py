@@ -21,7 +21,15 @@ _UPLOADED: Final = '    failpoint("tiering.after_upload")\n'
 _COMMIT: Final = "    if not await self.commit(proposed):\n"
 
 
-def _ablation(name: str, safeguard: str, expected: str, *edits: Edit, promise: str, profile: str) -> Ablation:
+def _ablation(
+    name: str,
+    safeguard: str,
+    expected: str,
+    *edits: Edit,
+    promise: str,
+    profile: str = "tiering",
+    dormant: str | None = None,
+) -> Ablation:
     return Ablation(
         name=name,
         safeguard=safeguard,
@@ -29,6 +37,7 @@ def _ablation(name: str, safeguard: str, expected: str, *edits: Edit, promise: s
         source="KIP-405",
         expected=frozenset(expected.split()),
         profile=profile,
+        dormant=dormant,
         patch=Patch(*edits),
     )
 
@@ -40,7 +49,6 @@ ABLATIONS: Final = (
         "remote-record-lost",
         Edit(RemoteWriter._upload, _UPLOADED, "    replica.log.advance_log_start(segments[-1].next_offset)\n"),
         promise="P1",
-        profile="tiering",
     ),
     _ablation(
         "tiering-commit-before-prune",
@@ -52,7 +60,6 @@ ABLATIONS: Final = (
             "    await folder.store.delete([folder.path(name) for name in dropped])\n" + _COMMIT,
         ),
         promise="P3",
-        profile="tiering",
     ),
     _ablation(
         "tiering-stable-offset",
@@ -81,7 +88,6 @@ ABLATIONS: Final = (
             "range(max(segment.base_offset, replica.log.log_start_offset), segment.next_offset)",
         ),
         promise="P3",
-        profile="tiering",
     ),
     _ablation(
         "tiering-leader-epoch",
@@ -89,7 +95,6 @@ ABLATIONS: Final = (
         "commit-by-deposed-leader",
         Edit(remote_logs.commit_remote_log, "_check_leader(request, state)", "pass"),
         promise="P1",
-        profile="tiering",
     ),
     _ablation(
         "tiering-sweep-spares-uploads",
@@ -97,7 +102,6 @@ ABLATIONS: Final = (
         "remote-object-missing",
         Edit(garbage.sweep, "if can_be_listed_later(", "if False and can_be_listed_later("),
         promise="P1",
-        profile="tiering",
     ),
     _ablation(
         "tiering-sweep",
@@ -105,7 +109,6 @@ ABLATIONS: Final = (
         "remote-orphan",
         Edit(garbage.sweep, "        garbage.append(path)\n", ""),
         promise="P10",
-        profile="tiering",
     ),
     _ablation(
         "tiering-deleted-topics",
@@ -113,7 +116,6 @@ ABLATIONS: Final = (
         "remote-orphan",
         Edit(DeletedTopics._delete, "    await self._store.delete(names)\n", ""),
         promise="P10",
-        profile="tiering",
     ),
     _ablation(
         "tiering-shared-store",
@@ -121,7 +123,6 @@ ABLATIONS: Final = (
         "store-not-shared",
         Edit(LedPartition._locally_expired_offset, " or self.unshared_replicas()", ""),
         promise="P1",
-        profile="tiering",
     ),
     _ablation(
         "tiering-readable-start",
@@ -129,7 +130,6 @@ ABLATIONS: Final = (
         "false-log-start",
         Edit(Replica.start_offset, " or hidden_offset < self.remote.end_offset", ""),
         promise="P3",
-        profile="tiering",
     ),
     _ablation(
         "tiering-start-merged",
@@ -138,8 +138,8 @@ ABLATIONS: Final = (
         Edit(
             RemoteLog.merge, "max(self.start_offset, other.start_offset)", "max(newer.start_offset, other.start_offset)"
         ),
+        dormant="few runs commit a deletion between the preparation of a manifest and its commit",
         promise="P3",
-        profile="tiering",
     ),
     _ablation(
         "tiering-deletion-committed",
@@ -147,7 +147,6 @@ ABLATIONS: Final = (
         "start-offset-regression",
         Edit(Leadership.when_start_committed, "offset = replica.hidden_offset", "offset = 0"),
         promise="P3",
-        profile="tiering",
     ),
     _ablation(
         "tiering-read-overtaken",
@@ -157,6 +156,7 @@ ABLATIONS: Final = (
         Edit(reads.read_local, "if offset < log.log_start_offset and", "if False and"),
         promise="P3",
         profile="tiering-slow-disks",
+        dormant="few runs delete a local segment between the start of a read and its work on a disk thread",
     ),
     _ablation(
         "tiering-time-in-store",
@@ -164,18 +164,16 @@ ABLATIONS: Final = (
         "wrong-offset-for-time",
         Edit(reads.find_by_timestamp, "return remote or local", "return local"),
         promise="P3",
-        profile="tiering",
     ),
     _ablation(
         "tiering-block-checksum",
         "a block from the store is served only if it matches its checksum",
-        "wrong-batch-served",
+        "wrong-batch-served wrong-offset-for-time",
         Edit(
             blocks.decode_block,
             "_verified(data, entry.size_bytes, entry.checksum, segment, entry)",
             "bytes(data or b'')",
         ),
         promise="P8",
-        profile="tiering",
     ),
 )

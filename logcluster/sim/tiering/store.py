@@ -7,6 +7,7 @@ has been sent takes effect at its own time, even if its caller has failed, was c
 from __future__ import annotations
 
 import random
+import sys
 import zlib
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -37,7 +38,7 @@ class Outage:
     salt: int = 0
 
     def affects(self, name: str) -> bool:
-        return zlib.adler32(name.encode()) * (2 * self.salt + 1) % 7 < 3
+        return zlib.crc32(f"{self.salt}/{name}".encode()) % 7 < 3
 
 
 class BucketListener(Protocol):
@@ -106,16 +107,15 @@ class StoreClient:
         await self._request(lambda: self._bucket.objects.update({name: data}))
 
     async def get(self, name: str) -> bytes | None:
+        return await self.get_range(name, 0, sys.maxsize)
+
+    async def get_range(self, name: str, position: int, size_bytes: int) -> bytes | None:
         await self._request()
-        data = self._read(name)
+        data = self._read(name, position, size_bytes)
         if data is not None:
             self._bucket.reader_ids.add(self._node_id)
         await self._sleep(self._latency_ms())
         return data
-
-    async def get_range(self, name: str, position: int, size_bytes: int) -> bytes | None:
-        data = await self.get(name)
-        return None if data is None else data[position : position + size_bytes]
 
     async def names(self, folder: str) -> AsyncIterator[str]:
         await self._request()
@@ -166,15 +166,18 @@ class StoreClient:
         if latency_ms > TIMEOUT_MS:
             raise RemoteStorageUnavailable("the store did not answer in time")
 
-    def _read(self, name: str) -> bytes | None:
-        data = None if self._is_hidden(name) else self._bucket.objects.get(name)
+    def _read(self, name: str, position: int, size_bytes: int) -> bytes | None:
+        """Damage affects single ranges, so that a reader can get past the index to a damaged block."""
+        if name not in self._bucket.objects or self._is_hidden(name):
+            return None
+        data = self._bucket.objects[name][position : position + size_bytes]
         damage = self._bucket.outage(self._node_id, "damaged")
-        if not data or damage is None or not damage.affects(name):
+        if not data or damage is None or not damage.affects(f"{name}@{position}"):
             return data
-        position = damage.salt % len(data)
+        index = damage.salt % len(data)
         if damage.salt % 4 == 0:
-            return data[:position]
-        return data[:position] + bytes([data[position] ^ 0x10]) + data[position + 1 :]
+            return data[:index]
+        return data[:index] + bytes([data[index] ^ 0x10]) + data[index + 1 :]
 
     def _is_hidden(self, name: str) -> bool:
         missing = self._bucket.outage(self._node_id, "missing")

@@ -15,7 +15,7 @@ from logcluster.sim.faults.plan import Plan
 from logcluster.sim.invariants.context import Context
 from logcluster.sim.tiering.invariants import RemoteLogs, Tracked
 from logcluster.sim.tiering.reader import ColdReader
-from logcluster.sim.tiering.store import OUTAGE_KINDS, Bucket, Outage, StoreClient
+from logcluster.sim.tiering.store import OUTAGE_KINDS, Bucket, Outage, OutageKind, StoreClient
 from logcluster.sim.tiering.topics import TieringAdmin
 from logcluster.sim.workload.workload import Workload
 from logcluster.sim.world import World
@@ -37,9 +37,9 @@ LIMITS: Final = {
 }
 """The values that a run draws for the constants of `_MODULES`, so that little data reaches the paths of much."""
 _MODULES: Final = (deleted_topics, led_partition, manifest, reader, service, upload, writer)
-QUIET_TIMEOUT_MS: Final = 30_000
-NO_ACCESS_SHARE: Final = 0.1
-"""The share of runs in which one node cannot use the store until the faults end."""
+QUIET_TIMEOUT_MS: Final = 20_000
+LASTING_FAULT_SHARE: Final = 0.25
+"""The share of runs in which one node is denied access, or reads damaged data, until the faults end."""
 
 
 class TieringWorkload:
@@ -91,8 +91,9 @@ class TieringWorkload:
     def start(self) -> None:
         """Schedule the store's faults. They end with the fault plan."""
         rng = self._rng
-        if rng.random() < NO_ACCESS_SHARE:
-            outage = Outage("denied", rng.choice(list(self._world.nodes)))
+        if rng.random() < LASTING_FAULT_SHARE:
+            kind: OutageKind = "denied" if rng.random() < 0.5 else "damaged"
+            outage = Outage(kind, rng.choice(list(self._world.nodes)), rng.randrange(1 << 16))
             self._world.driver.spawn(self._inject(outage, 0, self._duration_ms), name="store-fault")
         for _ in range(rng.randint(1, 1 + self._duration_ms // 1_500) if self._kinds else 0):
             node_id = rng.choice((None, rng.choice(list(self._world.nodes))))

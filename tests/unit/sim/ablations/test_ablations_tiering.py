@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
+from support.sim import ablations_support
 from support.sim.ablated_seeds import proves_in_seeds
+from support.sim.tiered_cluster import play_tiered, values
 
+from logcluster.broker.replication.reads import read_batches
+from logcluster.model.errors import OffsetOutOfRange
+from logcluster.model.tiering.remote_log import RemoteLog
 from logcluster.sim.run import RunOptions
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -27,19 +33,19 @@ def test_an_upload_up_to_the_high_watermark_has_open_transactions() -> None:
 
 
 def test_a_block_needs_its_aborted_transactions() -> None:
-    proves("tiering-aborted-in-blocks", 1)
+    proves("tiering-aborted-in-blocks", 2)
 
 
 def test_a_new_leader_that_uploads_whole_segments_overlaps() -> None:
-    proves("tiering-upload-continues", 1)
+    proves("tiering-upload-continues", 4)
 
 
 def test_a_deposed_leader_commits_unless_it_is_fenced() -> None:
-    proves("tiering-leader-epoch", 1)
+    proves("tiering-leader-epoch", 2)
 
 
 def test_a_sweep_of_everything_unlisted_deletes_needed_objects() -> None:
-    proves("tiering-sweep-spares-uploads", 1)
+    proves("tiering-sweep-spares-uploads", 8)
 
 
 def test_failed_uploads_remain_without_a_sweep() -> None:
@@ -47,7 +53,7 @@ def test_failed_uploads_remain_without_a_sweep() -> None:
 
 
 def test_a_deleted_topic_leaves_objects_unless_they_are_swept() -> None:
-    proves("tiering-deleted-topics", 1)
+    proves("tiering-deleted-topics", 5)
 
 
 def test_a_leader_that_does_not_ask_trims_for_replicas_without_the_store() -> None:
@@ -59,7 +65,8 @@ def test_the_local_start_hides_uploaded_records() -> None:
 
 
 def test_a_late_manifest_brings_deleted_records_back() -> None:
-    proves("tiering-start-merged", 1)
+    deleted, late = RemoteLog(start_offset=5, revision=1), RemoteLog(revision=2)
+    ablations_support.proves("tiering-start-merged", lambda: deleted.merge(late).start_offset == 5)
 
 
 def test_an_early_acknowledgement_precedes_the_committed_start() -> None:
@@ -67,7 +74,24 @@ def test_an_early_acknowledgement_precedes_the_committed_start() -> None:
 
 
 def test_a_read_that_a_local_deletion_overtakes_goes_wrong() -> None:
-    proves("tiering-read-overtaken", 1)
+    async def script(cluster) -> bool:
+        await cluster.create({"local.retention.bytes": -1})
+        await cluster.send(values(10))
+        await cluster.wait(lambda: cluster.leader.remote.has_records)
+        replica = cluster.leader
+
+        async def run(work):
+            replica.log.advance_log_start(replica.remote.end_offset)
+            return work()
+
+        try:
+            read, _ = await read_batches(replica, 0, SimpleNamespace(run=run), size_bytes_max=1, end_offset=10)
+        except OffsetOutOfRange:
+            return False
+        return values(1)[0] in read.data
+
+    settings = {"data.tail_cache_bytes_max": 0}
+    ablations_support.proves("tiering-read-overtaken", lambda: play_tiered(script, settings=settings))
 
 
 def test_a_local_lookup_by_time_skips_uploaded_records() -> None:
