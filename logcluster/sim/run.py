@@ -237,8 +237,9 @@ def run_seed(options: RunOptions) -> RunResult:
             stack.enter_context(ablations.apply(options.ablation))
         if mqtt is not None:
             stack.enter_context(lowered(mqtt.limits))
-        for part in filter(None, (sqs, parts.tiering)):
-            stack.enter_context(part.lowered())
+        for part in (sqs, parts.tiering):
+            if part is not None:
+                stack.enter_context(part.lowered())
         stack.enter_context(invariants.counting())
         stack.enter_context(workload.listening())
         if _drive(world, lambda: _phases(parts, options.mode), parts.findings):
@@ -253,7 +254,7 @@ def run_seed(options: RunOptions) -> RunResult:
         probes=hits,
         plan=plan,
         derived=_derived(world_options, f"workload {workload_options.to_dict()}")
-        + tuple(line for part in filter(None, (*outsiders, parts.tiering)) for line in part.derived),
+        + tuple(line for part in (mqtt, sqs, parts.tiering) if part is not None for line in part.derived),
         timeline=tuple(world.timeline.entries),
         statistics={**workload.statistics, **injector.statistics()},
         history=tuple(recorder.events),

@@ -19,7 +19,7 @@ def test_a_writable_standby_takes_an_intruders_record() -> None:
 
 
 def test_an_unfenced_follower_appends_after_the_promotion() -> None:
-    proves("standby-append-fenced", 9)
+    proves("standby-append-fenced", 13)
 
 
 def test_an_unfenced_follower_reconfigures_a_promoted_topic() -> None:
