@@ -139,7 +139,7 @@ class RemoteLogs:
         if partition.leader is not None:
             tracked.stable_offset = max(tracked.stable_offset, replica.last_stable_offset)
             self._check_sharing(tracked, partition.leader, local_offset)
-        known_offset = 0 if partition.leader is None else tracked.start_by_epoch.get(partition.leader_epoch, 0)
+        known_offset = 0 if partition.leader is None else tracked.start_by_epoch.get(partition.leader.leader_epoch, 0)
         if known_offset and replica.start_offset < known_offset:
             detail = f"leader {node} starts at {replica.start_offset}, but {known_offset} was committed before"
             self.report("start-offset-regression", tracked, detail)

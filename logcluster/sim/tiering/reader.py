@@ -65,7 +65,7 @@ class ColdReader(Actor):
     async def _read(self, stubs: Stubs, tracked: Tracked, end_offset: int) -> None:
         way = self.rng.random()
         if way < 0.3:
-            offset = await self._look_up(stubs, tracked, position=pb.OFFSET_POSITION_EARLIEST)
+            offset = await self._look_up(stubs, tracked, pb.ListOffsetsPartition(position=pb.OFFSET_POSITION_EARLIEST))
             self._check_start(tracked, offset or 0)
         elif way < 0.6:
             offset = await self._find_time(stubs, tracked)
@@ -89,7 +89,7 @@ class ColdReader(Actor):
         if not times:
             return None
         timestamp_ms = self.rng.choice(list(times.values())) - self.rng.choice((0, 1))
-        offset = await self._look_up(stubs, tracked, timestamp_ms=timestamp_ms)
+        offset = await self._look_up(stubs, tracked, pb.ListOffsetsPartition(timestamp_ms=timestamp_ms))
         self.ledger.count("cold_read", "by_time")
         # Only whole batches are judged, so the first one above the start is left out.
         readable = sorted(last for last in times if last >= self._logs.deletable_offset(tracked))[1:]
@@ -99,17 +99,8 @@ class ColdReader(Actor):
             self._report("wrong-offset-for-time", tracked, detail)
         return offset
 
-    async def _look_up(
-        self,
-        stubs: Stubs,
-        tracked: Tracked,
-        *,
-        position: pb.OffsetPosition | None = None,
-        timestamp_ms: int | None = None,
-    ) -> int | None:
-        query = pb.ListOffsetsPartition(
-            topic=tracked.topic, partition=tracked.key.partition, position=position, timestamp_ms=timestamp_ms
-        )
+    async def _look_up(self, stubs: Stubs, tracked: Tracked, query: pb.ListOffsetsPartition) -> int | None:
+        query.topic, query.partition = tracked.topic, tracked.key.partition
         request = pb.ListOffsetsRequest(partitions=[query])
         response: pb.ListOffsetsResponse = await call(stubs.data.ListOffsets, request, timeout_ms=CALL_TIMEOUT_MS)
         answer = response.partitions[0]

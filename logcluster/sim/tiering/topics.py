@@ -26,7 +26,13 @@ LOCAL_RETENTIONS: Final = (
     {"local.retention.bytes": "1"},
     {"local.retention.bytes": "4000"},
 )
-RETENTIONS: Final = ({}, {}, {"retention.ms": "2000"}, {"retention.ms": "4000"}, {"retention.bytes": "8000"})
+RETENTIONS: Final[tuple[dict[str, str], ...]] = (
+    {},
+    {},
+    {"retention.ms": "2000"},
+    {"retention.ms": "4000"},
+    {"retention.bytes": "8000"},
+)
 
 
 def tiered(topic: TopicOptions, rng: random.Random) -> TopicOptions:
