@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from shlex import quote
 from typing import Any, Final, TypeVar
 
 from logcluster.model.errors import RemoteStorageUnavailable
@@ -95,7 +94,7 @@ class FolderStore:
                 return await asyncio.shield(running)
         except _NoRoot:
             problem = f"the folder {self._root} does not exist"
-            hint = f"mount its file system, or create it with `mkdir -p {quote(str(self._root))}`"
+            hint = "mount its file system; create the folder only if the cluster has never uploaded to it"
         except OSError as error:
             problem = error.strerror or f"no response within {self._timeout_s:g} s"
         raise RemoteStorageUnavailable(f"cannot {action} {self._root / name}: {problem}", hint=hint)

@@ -23,6 +23,7 @@ from logcluster.model.errors import (
     CorruptMessage,
     OffsetNotAvailable,
     OffsetOutOfRange,
+    RemoteDataDamaged,
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.compression import Buffer
@@ -181,6 +182,13 @@ class PartitionCopy:
             return answer.log_start_offset
         if is_out_of_range or answer.HasField("diverging_epoch"):
             raise self._truncated()
+        if isinstance(error, RemoteDataDamaged):
+            raise RemoteDataDamaged(
+                f"{self.leader} cannot be backed up: {error.message}",
+                hint="restore the object in the store, or back up the other topics with --topic; deleting the records "
+                "up to the end of the damage (`admin.delete_records`) gives up the older ones too",
+                **error.facts,
+            )
         if error is not None:
             raise error
         if not data:

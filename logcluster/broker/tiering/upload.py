@@ -56,8 +56,8 @@ class Revision:
     async def put_page(self, segments: Sequence[Extent]) -> Extent:
         return page_of(await self._put_listing("page", segments), segments)
 
-    async def finish(self, manifest: Listing, *, start_offset: int) -> tuple[RemoteLog, Listing]:
-        """Write the manifest, unless it is empty. Return the state to commit, and the manifest as it was written."""
+    async def finish(self, manifest: Listing, *, start_offset: int) -> RemoteLog:
+        """Write the manifest, unless it is empty, and return the state to commit."""
         while (page := full_page(manifest)) is not None:
             probe("tiering.page.written")
             manifest = (*manifest[: page.start], await self.put_page(manifest[page]), *manifest[page.stop :])
@@ -70,12 +70,12 @@ class Revision:
             manifest="",
         )
         if not manifest:
-            return proposed, manifest
+            return proposed
         end_offset = manifest[-1].next_offset
         if end_offset != proposed.end_offset:
             epoch = self._log.leader_epochs.epoch_at(end_offset - 1)
             proposed = replace(proposed, end_offset=end_offset, last_leader_epoch=-1 if epoch is None else epoch)
-        return replace(proposed, manifest=await self._put_listing("manifest", manifest)), manifest
+        return replace(proposed, manifest=await self._put_listing("manifest", manifest))
 
     async def _put_listing(self, kind: Kind, listing: Sequence[Extent]) -> str:
         async def parts() -> AsyncIterator[bytes]:

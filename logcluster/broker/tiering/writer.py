@@ -60,7 +60,7 @@ class RemoteWriter:
         self._replica = leadership.replica
         self._services = services
         self._clock = leadership.replica.clock
-        self._manifest: tuple[str, Listing] = ("", ())
+        self._manifest = ""
         self._oldest: Extent | None = None
         """The first segment of that manifest, so that retention is checked without the store."""
         self._next_active_upload_ms = 0
@@ -151,7 +151,7 @@ class RemoteWriter:
         remote, oldest = self._replica.remote, self._oldest
         if not remote.manifest:
             return False
-        if oldest is None or self._manifest[0] != remote.manifest:
+        if oldest is None or self._manifest != remote.manifest:
             return True
         return oldest.next_offset <= self._first_kept_offset((oldest,), remote.size_bytes)
 
@@ -209,22 +209,26 @@ class RemoteWriter:
         return Revision(folder, self._leadership, disk=services.replicas.disk, entropy=services.entropy)
 
     async def _load_manifest(self) -> Listing:
+        """Always read the store, so that a location that has lost its objects receives no more."""
         name = self._replica.remote.manifest
-        if self._manifest[0] != name:
-            self._manifest, self._oldest = (name, await self._services.folder_of(self._replica).listing(name)), None
-        return self._manifest[1]
+        manifest = await self._services.folder_of(self._replica).listing(name)
+        if self._manifest != name:
+            self._manifest, self._oldest = name, None
+        return manifest
 
     async def _replace_manifest(
         self, base: RemoteLog, revision: Revision, manifest: Listing, *, start_offset: int, dropped: list[str]
     ) -> None:
         """Commit the revision after `base`, and delete the objects that it no longer lists."""
         folder, status = self._services.folder_of(self._replica), self._services.status
-        proposed, manifest = await revision.finish(manifest, start_offset=start_offset)
+        proposed = await revision.finish(manifest, start_offset=start_offset)
+        if base.has_records:
+            await folder.listing(base.manifest)  # the location may have been replaced during the uploads
         if not await self.commit(proposed):
             probe("tiering.commit.overtaken")
             self.sweep_soon()
             return
-        self._manifest = proposed.manifest, manifest
+        self._manifest = proposed.manifest
         if not base.has_records:
             self._oldest = None
         if proposed.manifest:

@@ -1,5 +1,7 @@
 """A tiered partition on simulated brokers: uploads, reads, retention and garbage."""
 
+from types import SimpleNamespace
+
 import pytest
 from support.sim.backups import log_of
 from support.sim.tiered_cluster import play_tiered, values
@@ -144,6 +146,33 @@ def test_nothing_leaves_the_disk_while_the_store_fails():
             assert await read_values(cluster) == values(30)
         await cluster.wait_until_only_the_tail_is_local()
         assert await read_values(cluster) == values(30)
+
+    play_tiered(script)
+
+
+@pytest.mark.parametrize("is_during_upload", [False, True])
+def test_a_location_that_was_replaced_by_an_empty_one_is_not_used(is_during_upload):
+    async def script(cluster):
+        await filled(cluster)
+        bucket, remote, real = cluster.bucket, cluster.leader.remote, {}
+
+        def swap(*_):
+            if not real:
+                real.update(bucket.objects)
+                bucket.objects.clear()
+
+        await cluster.world.sleep_ms(15_000)  # until the first sweep is over
+        bucket.listeners.append(SimpleNamespace(on_upload=swap, on_deleted=lambda *_: None))
+        if not is_during_upload:
+            swap()
+        await cluster.send(values(10, 30))
+        await cluster.world.sleep_ms(20_000)
+        assert (cluster.leader.remote, cluster.leader.log.log_start_offset) == (remote, 27)
+        assert is_during_upload or not bucket.objects
+        bucket.objects.clear()
+        bucket.objects.update(real)
+        await cluster.wait_until_only_the_tail_is_local()
+        assert await read_values(cluster) == values(40)
 
     play_tiered(script)
 

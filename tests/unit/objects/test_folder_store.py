@@ -80,7 +80,7 @@ async def test_an_absent_folder_is_neither_created_nor_taken_for_an_empty_one(st
     for work in (store.put("a/x", parts_of(b"x")), store.get("a/x"), listed(store.names("a")), store.delete(["a/x"])):
         with pytest.raises(RemoteStorageUnavailable, match="does not exist") as caught:
             await work
-        assert f"mkdir -p {tmp_path}" in caught.value.hint
+        assert "mount its file system" in caught.value.hint
     assert not tmp_path.exists()
 
 
