@@ -8,11 +8,13 @@ from functools import partial
 from types import TracebackType
 from typing import Self, TypeVar
 
+from logcluster.runtime.native import mypyc_attr
 from logcluster.runtime.scope import TaskScope
 
 Item = TypeVar("Item")
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Window:
     """Runs work in the background, in the order of submission, within limits on its count and size.
 

@@ -23,6 +23,8 @@ MAY_BE_MISSING = {
     "logcluster_broker_partition_errors_total",
     "logcluster_event_loop_long_work_total",
     "python_gc_objects_uncollectable_total",
+    "logcluster_standby_lag_seconds",
+    "logcluster_standby_report_age_seconds",
     "logcluster_tls_certificate_expiry_timestamp_seconds",
     "logcluster_tls_reload_failures_total",
 }

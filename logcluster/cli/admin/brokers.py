@@ -334,7 +334,7 @@ def _what_is_wrong(health: dict[str, object]) -> str:
 
 @command(clusters, "health", example="logcluster cluster health && echo healthy")
 async def cluster_health(settings: Settings) -> None:
-    """Check brokers, disks, voters, replicas, queues and tiered storage.
+    """Check brokers, disks, voters, replicas, queues and the store.
 
     Exits with code 5 if the cluster is unhealthy.
     """

@@ -121,7 +121,7 @@ ABLATIONS: Final = (
                 "election.leader_id != before.leader_id\n",
                 "election.leader_id not in (None, before.leader_id, *before.last_known_leaders)\n",
             ),
-            Edit(RoleChanges._lead, "if is_new and ", "if False and "),
+            Edit(RoleChanges._lead, "if is_new and partition.log.", "if False and partition.log."),
         ),
     ),
 )

@@ -173,6 +173,7 @@ def test_every_node_setting_that_a_message_names_exists():
     }
 
     assert len(named) > 10
+    named.discard("security.protocol")  # a property of Kafka's clients
     assert {name for name in named - settings if not name.endswith((".md", ".toml"))} == set()
 
 
