@@ -33,6 +33,8 @@ HOLD_MS_MAX: Final = 60 * 60 * 1000
 ASKED_AT_ONCE_MAX: Final = 16
 TIMEOUT_MS: Final = 10_000
 PAUSE_MS: Final = 1_000
+TIERED_RELEASE_MS: Final = 60_000
+"""How long a release stays valid for a tiered partition, whose retention has to wait for the object store."""
 WAITING_MAX: Final = 10_000
 """Records of one queue on their way to the dead letters; more are ended when these are there."""
 
@@ -110,6 +112,8 @@ class RetentionGuard:
                 break
             await self._clock.sleep_ms(PAUSE_MS)
         self.on_release(partition)
+        if hold.is_released and partition.replica.is_tiered:
+            await self._clock.sleep_ms(TIERED_RELEASE_MS)
         if self._holds.get(key) is hold:
             del self._holds[key]
 

@@ -259,7 +259,7 @@ class ReplicaManager:
     def release_for_retention(self, replica: Replica, offset: int) -> int:
         """See `ReplicaUpkeep.released_offset`."""
         partition = self.hosted.by_id.get(replica.topic_id_partition)
-        return 0 if partition is None else self._upkeep.released_offset(partition, offset)
+        return 0 if partition is None else min(offset, self._upkeep.released_offset(partition, offset))
 
     def note_trimmed(self, key: TopicIdPartition) -> None:
         """See `ReplicaUpkeep.note_trimmed`."""

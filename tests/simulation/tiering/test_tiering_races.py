@@ -35,3 +35,18 @@ def test_an_upload_that_skips_hidden_records_commits_their_deletion(monkeypatch)
         assert cluster.leader.remote.start_offset == 20
 
     play_tiered(script)
+
+
+def test_retention_deletes_from_the_store_in_a_cluster_with_queues():
+    async def script(cluster):
+        await cluster.client.admin.create_topic("jobs", partitions=1)
+        await cluster.send([b"job"], topic="jobs")
+        async with cluster.client.queue("jobs", group="workers") as queue:
+            await anext(aiter(queue))
+        await cluster.create()
+        await cluster.send(values(20))
+        await cluster.wait_until_only_the_tail_is_local()
+        await cluster.client.admin.alter_topic("t", {"retention.ms": "1000"})
+        await cluster.wait(lambda: not cluster.objects("segment"), "retention", timeout_ms=20_000)
+
+    play_tiered(script)
