@@ -114,11 +114,10 @@ class StoredLogWalk:
                 return False
         if self.is_compacted:
             return self._open_segment_around(base)
-        if base == self._base:
-            return False
         path = f"{self._directory}/{base:020d}{LOG_SUFFIX}"
         file = stored_file(self._disk, path, durable=self._is_durable)
-        if file is None:
+        # A log that restarts at its end replaces its empty segment with another of the same name.
+        if file is None or (base == self._base and self._file is not None and self._file.data is file.data):
             return False
         self._file, self._base, self._position = file, base, 0
         return True

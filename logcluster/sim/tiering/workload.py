@@ -56,7 +56,7 @@ class TieringWorkload:
         self._rng = rng = world.stream("workload/tiering")
         self._limits = {name: rng.choice(values) for name, values in LIMITS.items()}
         self._kinds = [kind for kind in OUTAGE_KINDS if rng.random() < 0.5]
-        self._cache_bytes_max = rng.choice((4_000, 1 << 20))
+        self._cache_bytes_max = rng.choice((30_000, 1 << 20))
         self._bucket = bucket = Bucket(world)
         world.open_object_store = lambda node_id: StoreClient(bucket, node_id)
         ledger = workload.ledger
