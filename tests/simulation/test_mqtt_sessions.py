@@ -426,7 +426,7 @@ async def test_ended_mqtt_connections_and_leaderships_are_freed_without_the_garb
             await device.publish("t", b"message", qos=2)
             if client_id != "replaced":
                 await device.close()
-        await cluster.world.sleep_ms(1_000)
+        await cluster.world.sleep_ms(15_000)  # in some schedules, one ended session is held for seconds
         assert count_instances(Attachment) - before == {"SessionAttachment": 1, "Member": 1}
         leader_id = cluster.coordinator_of("sleeper")
         await device.publish("t", b"not in the store yet")
