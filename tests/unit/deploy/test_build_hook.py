@@ -42,13 +42,16 @@ def test_every_compiled_module_exists(modules: list[str]) -> None:
 
 
 def test_no_class_inherits_from_a_compiled_one_that_does_not_allow_it(modules: list[str]) -> None:
-    closed = {
-        node.name
+    defined = {
+        (name, node.name)
         for name in modules
         for node in ast.parse((ROOT / name).read_text(encoding="utf-8")).body
         if isinstance(node, ast.ClassDef) and "allow_interpreted_subclasses" not in ast.dump(node)
     }
+    closed = {name for _, name in defined}
     assert "PartitionLog" in closed
+    closed.remove("Window")  # MQTT's; the one with subclasses is `runtime.window.Window`
+    assert ("logcluster/runtime/window.py", "Window") not in defined
     others = [path for part in ("logcluster", "chaos") for path in (ROOT / part).rglob("*.py")]
 
     found = [
