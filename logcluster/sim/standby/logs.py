@@ -72,7 +72,9 @@ class CommittedLog:
             header = batch.header
             if (marker := read_marker(batch.data, header)) is not None:
                 ended = undecided.pop(header.producer_id, [])
-                visible += ended if marker.control_type is ControlType.COMMIT else []
+                # Earlier batches belong to transactions whose commit markers were compacted away.
+                is_commit = marker.control_type is ControlType.COMMIT
+                visible += [one for one in ended if is_commit or one.header.base_offset < marker.first_offset]
                 # The markers of older transactions may have been compacted or deleted.
                 for producer_id, batches in list(undecided.items()):
                     if batches[0].header.base_offset < marker.stable_offset:
