@@ -129,7 +129,7 @@ class Bucket:
             return (
                 f"{service} denied access ({answer})",
                 f"check the {variables} credentials, and that they may list the bucket and get, put and delete its "
-                "objects",
+                "objects; new credentials take effect after a restart",
             )
         if self._location.scheme == "s3" and ("redirect" in text.lower() or code == "AuthorizationHeaderMalformed"):
             return f"bucket {bucket!r} is in another region", "set AWS_REGION to the region of the bucket"

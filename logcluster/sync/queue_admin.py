@@ -141,6 +141,24 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         """
         return self._wait(self._target.purge(group, *topics))
 
+    def reset(self, group: str, topic: str, partition: int, offset: int) -> None:
+        """Restart a group's queue in one partition. Earlier records count as finished, and all others as new.
+
+        Args:
+            group: The group name.
+            topic: The topic name.
+            partition: The partition number.
+            offset: The first offset to deliver. One outside the log selects the log's start or end.
+
+        Raises:
+            QueueNotFound: The group has no queue on this topic.
+            NonEmptyGroup: The queue has workers.
+
+        Ctrl-C:
+            The queue may or may not have been reset.
+        """
+        self._wait(self._target.reset(group, topic, partition, offset))
+
     def delete(self, group: str, *topics: str) -> None:
         """Delete the progress of a group's queues. New workers then start at `queue.auto.offset.reset`.
 

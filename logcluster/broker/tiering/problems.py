@@ -51,7 +51,8 @@ def findings(status: TieringStatus, unshared: Mapping[int, str], store_error: Lo
         names = sorted(by_partition)
         more = f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else ""
         error = by_partition[names[0]]
-        message = f"{_EFFECTS[kind]} for {', '.join(names[:_NAMES_SHOWN_MAX])}{more}: {error.message}"
+        example = f"in {names[0]}, " if len(names) > 1 else ""
+        message = f"{_EFFECTS[kind]} for {', '.join(names[:_NAMES_SHOWN_MAX])}{more}: {example}{error.message}"
         found.append(Finding(kind, len(names), message, error.hint))
     if unshared:
         reasons = "; ".join(f"broker {broker_id}: {reason}" for broker_id, reason in sorted(unshared.items()))

@@ -258,6 +258,27 @@ async def purge(
     done(settings, facts, f"purged {count:,} {'record' if count == 1 else 'records'} from the queues of {group}")
 
 
+@command(queues, "reset", example="logcluster queue reset workers jobs 0 1234 --yes")
+async def reset(
+    settings: Settings,
+    group: GroupArgument,
+    topic: TopicArgument,
+    partition: PartitionArgument,
+    offset: Annotated[int, typer.Argument(min=0, max=2**63 - 1, help="First offset to deliver.")],
+    yes: YesOption = False,
+) -> None:
+    """Restart a partition's queue at an offset.
+
+    The group must have no workers. Earlier records count as finished, and all others are delivered again. On a
+    terminal, asks you to confirm by typing the name.
+    """
+    _confirm(settings, group, f"This discards the progress of {group} in {topic}-{partition}", "not reset", yes=yes)
+    async with client_within(settings) as client, naming_other_kind(client, group):
+        await client.admin.queues.reset(group, topic, partition, offset)
+    facts = {"group": group, "topic": topic, "partition": partition, "offset": offset}
+    done(settings, facts, f"the queue of {group} in {topic}-{partition} restarts at offset {offset}")
+
+
 def _confirm(settings: Settings, group: str, effect: str, refusal: str, *, yes: bool) -> None:
     if yes or settings.is_json or not sys.stdin.isatty():
         return

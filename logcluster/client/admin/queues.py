@@ -323,6 +323,26 @@ class QueueAdmin:
             count += response.record_count
         return count
 
+    async def reset(self, group: str, topic: str, partition: int, offset: int) -> None:
+        """Restart a group's queue in one partition. Earlier records count as finished, and all others as new.
+
+        Args:
+            group: The group name.
+            topic: The topic name.
+            partition: The partition number.
+            offset: The first offset to deliver. One outside the log selects the log's start or end.
+
+        Raises:
+            QueueNotFound: The group has no queue on this topic.
+            NonEmptyGroup: The queue has workers.
+
+        Cancellation:
+            The queue may or may not have been reset.
+        """
+        await self._of(group, [topic])
+        request = pb.ResetQueueRequest(group=group, topic=topic, partition=partition, start_offset=offset)
+        await self._ask_leader(topic, partition, lambda queues: queues.ResetQueue, request)
+
     async def delete(self, group: str, *topics: str) -> None:
         """Delete the progress of a group's queues. New workers then start at `queue.auto.offset.reset`.
 

@@ -144,6 +144,7 @@ def damaged(part: Extent | BlockEntry | range, problem: str) -> RemoteDataDamage
     first, after = (part.start, part.stop) if isinstance(part, range) else (part.base_offset, part.next_offset)
     return RemoteDataDamaged(
         f"offsets {first} to {after - 1} cannot be read from the object store: {problem}",
-        hint=f"restore the object in the store, or give up these records and continue at offset {after}",
+        hint=f"restore the object in the store, or give up these records and continue at offset {after} "
+        "(`logcluster group reset` or `logcluster queue reset`)",
         next_offset=after,
     )

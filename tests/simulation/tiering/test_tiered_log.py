@@ -229,6 +229,30 @@ def test_a_harmed_segment_is_an_error_that_says_where_to_continue(harm):
     play_tiered(script)
 
 
+def test_a_queue_that_waits_at_a_lost_segment_continues_after_a_reset():
+    async def script(cluster):
+        async def work(count):
+            async with cluster.client.queue("t", group="workers") as queue:
+                offsets = []
+                async for delivery in queue:
+                    await delivery.ack()
+                    offsets.append(delivery.offset)
+                    if len(offsets) == count:
+                        return offsets
+            return None
+
+        await filled(cluster)
+        objects = cluster.bucket.objects
+        del objects[next(path for path in cluster.objects("segment") if objects[path][:8] == (3).to_bytes(8, "big"))]
+        assert await work(3) == [0, 1, 2]
+        with pytest.raises(errors.QueueNotFound):
+            await cluster.client.admin.queues.reset("misspelled", "t", 0, 6)
+        await cluster.client.admin.queues.reset("workers", "t", 0, 6)
+        assert await work(24) == list(range(6, 30))
+
+    play_tiered(script)
+
+
 def test_deleting_the_uploaded_records_gets_rid_of_a_lost_manifest():
     async def script(cluster):
         await filled(cluster)
