@@ -57,7 +57,9 @@ class RecentIds:
         leadership.machines.append(self)
 
     def on_high_watermark(self, high_watermark: int) -> None:
-        """IDs count from their append, not from their commit."""
+        """IDs count from their append, not from their commit. Those that a standby copies are read from the log."""
+        if self._leadership.replica.config.standby_source:
+            self.is_loaded = False
 
     def end(self, error: LogClusterError) -> None:
         """The next leader reads the IDs again."""

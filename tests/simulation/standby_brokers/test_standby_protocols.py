@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 from support.sim.cloud_queues import CloudCluster
 from support.sim.mqtt_sessions import MqttCluster
-from support.sim.standby_topics import SOURCE, ask, demote, promote
+from support.sim.standby_topics import SOURCE, ask, demote, mirror, promote
 
 from logcluster.api.amqp.errors import amqp_error
 from logcluster.api.kafka.errors import POLICY_VIOLATION, produce_error_code
+from logcluster.apps.standby import ClusterSource
+from logcluster.apps.standby.source import SourcePartition, Wanted
 from logcluster.client.connections import call
 from logcluster.core.cloud.mns.errors import from_broker
 from logcluster.core.cloud.sqs.errors import sqs_error
@@ -130,3 +132,22 @@ def test_mqtt_refuses_messages_on_a_standby_and_each_promotion_replaces_its_stat
             await cluster.wait(lambda: any(cluster.component(one).host.keeper for one in cluster.nodes))
 
     run(MqttCluster(), script)
+
+
+def test_a_fifo_queue_knows_the_ids_that_were_copied_while_it_was_read_only():
+    async def script(cluster, world, client):
+        await cluster.create("q.fifo")
+        await cluster.send("q.fifo", [1], groups=1, deduplication_id="first")
+        await cluster.create("other.fifo")
+        for number in (1, 2):
+            await cluster.send("other.fifo", [number], groups=1, deduplication_id=f"id{number}")
+        source = ClusterSource(client)
+        partition = SourcePartition("sqs.other.fifo", (await client.admin.describe_topic("sqs.other.fifo")).topic_id, 0)
+        (second,) = await source.fetch(0, [Wanted(partition, 1, -1)], wait_ms=0)
+        await demote(world, client, "sqs.q.fifo")
+        await mirror(client, second.batches, topic="sqs.q.fifo")
+        await promote(world, client, "sqs.q.fifo")
+        await cluster.send("q.fifo", [2], groups=1, deduplication_id="id2")
+        assert await cluster.drain("q.fifo") == [1, 2]
+
+    run(CloudCluster(brokers=1), script)
