@@ -17,7 +17,7 @@ _UNFOLLOWED_STEP: Final = (
 
 def check_standby(status: Status, topic_count: int) -> Check:
     """Judge a cluster that has `topic_count` read-only topics."""
-    if status.state in {"none", "promoted"}:
+    if status.state in {"none", "promoted", "demoted"}:
         return warned(CHECK_NAME, "", f"no follower updates {count(topic_count, 'read-only topic')}", _UNFOLLOWED_STEP)
     if status.problem is not None:
         return warned(CHECK_NAME, "", status.problem.message, status.problem.hint or "see `logcluster standby status`")

@@ -68,12 +68,22 @@ class ClusterSource:
         await save_definitions(self._client.admin.routing, write_section, topic_ids, warnings, is_whole_cluster=True)
         await save_cloud_queues(context, write_section, topic_ids)
         context.metadata.add_topics(*topic_ids)
-        known = [(context.cache.topic_id(name), context.cache.partition_count(name)) for name in topic_ids]
-        if known != [(topic.topic_id, len(topic.partitions)) for topic in cut.topics]:
+        if not self._knows(cut.topics):
+            await context.metadata.refresh()
+        if not self._knows(cut.topics):
+            # The metadata of a source that has lost its disks starts over, and the cache would ignore it as older.
+            context.cache.metadata_offset = -1
             await context.metadata.refresh()
         if any(topic.standby_source for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
         return SourceCut(cut.topics, tuple(warnings))
+
+    def _knows(self, topics: Sequence[CutTopic]) -> bool:
+        cache = self._context.cache
+        return all(
+            (cache.topic_id(one.name), cache.partition_count(one.name)) == (one.topic_id, len(one.partitions))
+            for one in topics
+        )
 
     async def confirm_deleted(self, topics: Mapping[str, bytes], *, are_all: bool) -> None:
         """Require a committed deletion. Any broker may be the only one that has heard of it yet."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import AsyncIterable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
@@ -16,6 +16,7 @@ from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.topics import survey
 from logcluster.apps.standby.values import FollowOptions, Problem, ProblemKind, Status, matches
+from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.model import errors
 from logcluster.model.errors import InvalidRequest, LogClusterError, StandbyDiverged, StandbyFenced, StandbyRefused
@@ -79,14 +80,17 @@ async def follow(
             "a cluster cannot follow itself",
             hint="the global --bootstrap or --profile names the standby, and --source the primary",
         )
-    is_demoted = bool(patterns) or await _is_demoted(client, source_id)
+    if (newest := await read_head(client)) is None:
+        await _check_not_swapped(client, source)
+    is_demoted = bool(patterns) or await _is_demoted(client, newest, source_id)
 
     def start(head: Head | None) -> Head:
         check_may_follow(head, source_id, clock.now_ms())
         if head is not None and head.stage == "promoted" and not is_demoted:
             raise StandbyRefused(
                 "this cluster has been promoted",
-                hint="follow it from the other cluster; to discard its topics instead, add `--once --recopy '*'`",
+                hint="stop this follower, and follow in the other direction; only if the other cluster is the primary "
+                "now, add `--once --recopy '*'`, which deletes the records that only this cluster has",
             )
         if head is None or head.stage == "promoted":
             return Head(source_id=source_id, options=chosen)
@@ -98,13 +102,34 @@ async def follow(
         return status_of(replace(journal.head, is_stopped=False), clock.now_ms())
 
 
-async def _is_demoted(client: Client, source_id: str) -> bool:
+async def _check_not_swapped(client: Client, source: Source) -> None:
+    """Refuse to make a cluster with topics of its own the standby of an empty one."""
+
+    async def discard(_name: str, parts: AsyncIterable[bytes]) -> None:
+        async for _ in parts:
+            pass
+
+    if all(topic.is_read_only for topic in (await client.admin.list_topics()).values()):
+        return
+    try:
+        cut = await AdminCalls(client._open()).retry(lambda _left_ms: source.cut(discard))
+    except LogClusterError as error:
+        raise type(error)(f"source: {error.message}", hint=error.hint, **error.facts) from error
+    if not cut.topics:
+        raise StandbyRefused(
+            "this cluster has topics of its own, and the source has none",
+            hint="the global --bootstrap or --profile names the standby, and --source the primary; if they do, "
+            "create a topic in the source first",
+        )
+
+
+async def _is_demoted(client: Client, head: Head | None, source_id: str) -> bool:
     """Whether this cluster was promoted, and a planned promotion of the source has made it a standby again."""
-    head = await read_head(client)
     if head is None or head.stage != "promoted":
         return False
     topics = await survey(client)
-    return any(name in topics and topics[name].standby_source == source_id for name in head.links)
+    names = [name for name in head.links if name in topics] or list(topics)
+    return any(topics[name].standby_source == source_id for name in names)
 
 
 def problem_of(error: LogClusterError, *, is_of_source: bool) -> Problem:

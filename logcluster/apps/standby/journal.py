@@ -14,8 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from logcluster.apps.standby.head import Blob, Head, blob_of, decode_head, encode_head, status_of
-from logcluster.apps.standby.values import Status
+from logcluster.apps.standby.head import Blob, Head, blob_of, decode_head, encode_head
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.client import Client
@@ -45,15 +44,6 @@ _CONFIG: Final = {
     "max.message.bytes": BATCH_SIZE_BYTES_MAX,
     "unclean.leader.election.enable": False,
 }
-
-
-async def read_status(client: Client) -> Status:
-    """Return the state of a standby. It needs neither the source nor a running follower.
-
-    Args:
-        client: An open client of the standby.
-    """
-    return status_of(await read_head(client), client._open().clock.now_ms())
 
 
 async def read_head(client: Client, *, is_claimed: bool = False) -> Head | None:

@@ -13,13 +13,15 @@ from logcluster.apps.backup.state.definitions import read_definitions, restore_d
 from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.routing.entries import with_topics
+from logcluster.apps.standby.cluster_source import ClusterSource
 from logcluster.apps.standby.copier import OPENS_MAX, sealed_sections
 from logcluster.apps.standby.following import TIMEOUT_MS_DEFAULT, Follower
-from logcluster.apps.standby.head import Head, Seal
+from logcluster.apps.standby.head import Head, Link, Seal
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
 from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.source import Source
+from logcluster.apps.standby.status import DEMOTED, PROMOTING, UNSEALED, demoted_topics
 from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
 from logcluster.apps.standby.values import Promotion
 from logcluster.client.client import Client
@@ -34,10 +36,6 @@ from logcluster.record.header import iterate_headers
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ClearStateRequest
 
-PROMOTING: Final = ".promoting"
-"""Appended to `standby.source`, which fences the appends and imports of every follower."""
-UNSEALED: Final = ".unsealed"
-"""The same for a topic that is not in the sealed cut, whose state is left as it is."""
 FORCE_HINT: Final = (
     "if the source is lost, run `logcluster standby promote --force`, which gives up what has not been copied"
 )
@@ -49,7 +47,8 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
     Args:
         client: An open client of the standby.
         source: The cluster that it follows, whose topics are made read-only and copied completely. With `None`, the
-            promotion is forced: the cluster continues from the last complete cut.
+            promotion is forced: the cluster continues from the last complete cut. A demoted primary that has not
+            followed yet continues from its own state.
         timeout_ms: How long a partition may be unavailable, or the source in use, in milliseconds.
 
     Raises:
@@ -58,7 +57,14 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
         StandbyFenced: Another promotion has taken over.
     """
 
+    newest = await read_head(client)
+    demoted = await demoted_topics(client, newest)
+
     def start(head: Head | None) -> Head:
+        if demoted and (head is None or head.stage == "promoted"):
+            if source is not None:
+                raise StandbyRefused(DEMOTED.message, hint=DEMOTED.hint)
+            return _reopening(demoted)
         if head is None:
             raise StandbyRefused(
                 "this cluster is not a standby", hint="the global --bootstrap or --profile must name the standby"
@@ -74,7 +80,7 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
             )
         return replace(head, stage="promoting", problem=None)
 
-    first = start(await read_head(client))
+    first = start(newest)
     if source is not None and first.is_following:
         await _check_source(source, first.source_id)
     async with claim_journal(client, start) as journal:
@@ -87,6 +93,14 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
             return await _Promoter(client, journal, timeout_ms).run()
 
         return await follower.attend(run())
+
+
+def _reopening(topics: Mapping[str, Existing]) -> Head:
+    """A demoted primary still has its own state, so its promotion begins at the last stage."""
+    source_id = topics[min(topics)].standby_source
+    links = {name: Link("", topic.topic_id) for name, topic in topics.items() if topic.standby_source == source_id}
+    warning = f"this cluster has nothing that cluster {source_id} received after the switch"
+    return Head(source_id=source_id, stage="opening", links=links, warnings=(warning,))
 
 
 async def _check_source(source: Source, expected_id: str) -> None:
@@ -115,21 +129,22 @@ async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeou
     except StandbyFenced:
         raise
     except LogClusterError as error:
-        state = "" if frozen is None else ", and topics of the source may be read-only"
-        hint = "; ".join(filter(None, [error.hint, "then run `logcluster standby promote` again", FORCE_HINT]))
-        raise type(error)(f"the cluster was not promoted{state}: {error.message}", hint=hint) from error
+        may_be_frozen = frozen is not None and isinstance(source, ClusterSource)
+        state = "the follower has stopped" + (", and topics of the source may be read-only" if may_be_frozen else "")
+        again = "then run `logcluster standby promote` again, or restart `logcluster standby follow`"
+        hint = "; ".join(filter(None, [error.hint, again, FORCE_HINT]))
+        raise type(error)(f"the cluster was not promoted ({state}): {error.message}", hint=hint) from error
 
 
 class _Promoter:
     """The steps from the stage `promoting` on. Each may be repeated."""
 
     def __init__(self, client: Client, journal: Journal, timeout_ms: int) -> None:
-        assert journal.head.seal is not None
         self._client = client
         self._context = client._open()
         self._journal = journal
         self._timeout_ms = timeout_ms
-        self._seal: Seal = journal.head.seal
+        self._seal: Seal = journal.head.seal or Seal(0, {}, {})
         self._read_section = sealed_sections(journal, self._seal)
         self._source_id = journal.head.source_id
         self._token = self._source_id + PROMOTING
@@ -150,14 +165,13 @@ class _Promoter:
                 await journal.write(stage="opening")
             await self._open(topics)
             self._warnings += [text for text in journal.head.warnings if STANDBY_SOURCE_KEY not in text]
-            await journal.write(
-                stage="promoted", seal=Seal(self._seal.time_ms, {}, {}), owned=(), topics=(), warnings=()
-            )
+            seal = None if journal.head.seal is None else Seal(self._seal.time_ms, {}, {})
+            await journal.write(stage="promoted", seal=seal, owned=(), topics=(), warnings=())
             await journal.trim()
         return Promotion(
             source_id=self._source_id,
             is_planned=journal.head.is_planned,
-            cut_time_ms=self._seal.time_ms,
+            cut_time_ms=None if journal.head.seal is None else self._seal.time_ms,
             topics=tuple(journal.head.links),
             counts=self._counts,
             warnings=tuple(self._warnings),

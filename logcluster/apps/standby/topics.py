@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
@@ -11,15 +12,19 @@ from logcluster.apps.backup.targets import CALLS_MAX, fit_replication
 from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import Journal
 from logcluster.apps.standby.plans import Existing, plan_topics
+from logcluster.apps.standby.values import matches
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
+from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.admin_pb2 import AlterTopicConfigRequest
 
 _TIERING_PREFIXES: Final = ("remote.", "local.retention.")
+
+logger = logging.getLogger("logcluster.standby")
 
 
 async def survey(client: Client, known: Mapping[str, Existing] | None = None) -> dict[str, Existing]:
@@ -47,6 +52,7 @@ async def delete_topics(client: Client, topic_ids: Mapping[str, str]) -> None:
     async def delete(name: str) -> None:
         with suppress(UnknownTopicId):
             await client.admin.delete_topic(name, missing_ok=True, topic_id=bytes.fromhex(topic_ids[name]))
+            logger.warning("deleted topic %r of the standby: the source has deleted it, or it is recopied", name)
 
     await for_each(topic_ids, delete, count_max=CALLS_MAX)
 
@@ -104,6 +110,10 @@ class TopicMirror:
         await for_each(topics, mirror, count_max=CALLS_MAX)
         await journal.write(dropped={}, links=dict(sorted(links.items())))
         self.warnings = {name: text for name, text in self.warnings.items() if name in shapes}
+        for name, one in self._existing.items():
+            is_own = not one.standby_source and name != STANDBY_JOURNAL_TOPIC
+            if is_own and name not in shapes and matches(name, self._recopy):
+                self.warnings[name] = f"topic {name!r} is not copied from the source, so it is kept, and is writable"
         self._mirrored = shapes
 
     async def _with_fallback(

@@ -7,7 +7,9 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Literal
 
-State = Literal["none", "copying", "following", "stalled", "stopped", "diverged", "switching", "promoting", "promoted"]
+State = Literal[
+    "none", "copying", "following", "stalled", "stopped", "diverged", "switching", "promoting", "promoted", "demoted"
+]
 ProblemKind = Literal["follower_stopped", "source_unreachable", "standby_unavailable", "denied", "diverged", "refused"]
 
 
@@ -86,8 +88,9 @@ class Promotion:
     source_id: str
     is_planned: bool
     """The source was stopped and copied completely."""
-    cut_time_ms: int
-    """The time of the source's state that the cluster continues from, in milliseconds since 1970."""
+    cut_time_ms: int | None
+    """The time of the source's state that the cluster continues from, in milliseconds since 1970. None if a demoted
+    primary continues from its own state."""
     topics: tuple[str, ...]
     counts: Mapping[str, int]
     """The numbers of imported offsets, queues and other objects, and of ended transactions, by kind."""

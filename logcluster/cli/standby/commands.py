@@ -165,11 +165,14 @@ async def promote(
     """
     from logcluster.apps import standby
     from logcluster.apps.standby.promoting import FORCE_HINT
+    from logcluster.apps.standby.status import DEMOTED
     from logcluster.cli.standby.sources import open_source
 
     settings = _with_json(settings, as_json)
     async with open_client(settings) as client, AsyncExitStack() as stack:
         found, source = await standby.read_status(client), None
+        if found.state == "demoted" and not force:
+            raise StandbyRefused(DEMOTED.message, hint=DEMOTED.hint)
         if found.state not in {"none", "promoting", "promoted"}:
             require_yes(settings, _question(found, is_forced=force), yes=yes)
             if not force:
@@ -182,8 +185,10 @@ async def promote(
         result = await standby.promote(client, source, timeout_ms=stall_ms(settings))
     warn(result.warnings)
     contents = ", ".join([count_text(len(result.topics), "topic"), *count_texts(result.counts)])
-    loss = "completely" if result.is_planned else f"up to {time_text(result.cut_time_ms)}"
-    done(settings, asdict(result), f"promoted: {contents}; cluster {result.source_id} was copied {loss}")
+    loss = "not copied"
+    if result.cut_time_ms is not None:
+        loss = "copied completely" if result.is_planned else f"copied up to {time_text(result.cut_time_ms)}"
+    done(settings, asdict(result), f"promoted: {contents}; cluster {result.source_id} was {loss}")
 
 
 def _with_json(settings: Settings, as_json: bool) -> Settings:
@@ -222,7 +227,7 @@ def _print_status(settings: Settings, found: Status) -> None:
         "state": found.state,
         "source": f"{found.source_id} ({origin})" if origin else found.source_id,
     }
-    if found.state not in {"promoting", "promoted"}:
+    if found.state not in {"promoting", "promoted", "demoted"}:
         records = count_text(found.lag_records, "record")
         facts["lag"] = records if found.lag_ms is None else f"{found.lag_ms / 1000:.1f} s, {records}"
         facts["topics"] = len(found.topics)

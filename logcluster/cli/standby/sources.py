@@ -41,7 +41,8 @@ async def open_source(settings: Settings, options: FollowOptions) -> AsyncIterat
         try:
             source = await _enter(stack, settings, options)
         except LogClusterError as error:
-            raise type(error)(f"source: {error.message}", hint=error.hint) from error
+            # The fact keeps the standby's profile from being named in the message.
+            raise type(error)(f"source: {error.message}", hint=error.hint, profile=options.profile) from error
         yield source
 
 

@@ -201,7 +201,7 @@ class Drill:
         world.timeline.note("promoted", cluster=standby.name, counts=dict(sorted(promotion.counts.items())))
         standby.role, primary.role = Role.PRIMARY, Role.DEPOSED if is_forced else Role.STANDBY
         if is_forced:
-            term.kept_until_ms = promotion.cut_time_ms - EPOCH_MS
+            term.kept_until_ms = (promotion.cut_time_ms or EPOCH_MS) - EPOCH_MS
         await self._judge_promoted(standby, term, offsets_before_ms=min(started_ms, term.kept_until_ms))
         self._resume(stale)
         return moved or self._start_applications(standby), clients + stale

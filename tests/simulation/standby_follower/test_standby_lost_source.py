@@ -1,9 +1,12 @@
 """A source that returns with its cluster ID, but without its disks."""
 
+import logging
+
 import pytest
 from support.sim.backups import send
 from support.sim.standby_pair import Side, play
 
+from logcluster.apps.standby import ClusterSource
 from logcluster.model.errors import StandbyRefused
 from logcluster.sim.world import World, WorldOptions
 
@@ -59,3 +62,56 @@ def test_a_demoted_primary_keeps_its_topics_from_an_empty_successor_until_told_o
         await with_empty_twin(standby, follow)
 
     play(script)
+
+
+def test_a_source_that_went_back_in_time_costs_no_newer_topic(monkeypatch):
+    async def script(primary, standby):
+        await copied_topic(primary, standby)
+        older = await ClusterSource(primary.client).cut(discard)
+        await send(primary.client, "orders", [b"c"])
+        await primary.admin.create_topic("newer", partitions=1)
+        await send(primary.client, "newer", [b"only here"])
+        await standby.follow_once(primary)
+
+        async def cut(self, write_section):
+            return older
+
+        monkeypatch.setattr(ClusterSource, "cut", cut)
+        with pytest.raises(StandbyRefused, match="no longer has topic 'newer'"):
+            await standby.follow_once(primary)
+        await standby.promote()
+        assert await standby.committed("newer") == [b"only here"]
+        assert await standby.committed("orders") == [b"a", b"b", b"c"]
+
+    async def discard(name, parts):
+        async for _ in parts:
+            pass
+
+    play(script)
+
+
+def test_new_topics_are_followed_after_the_metadata_of_the_source_went_back():
+    async def script(primary, standby):
+        await standby.follow_once(primary)
+        async with primary.world.connect(primary.world.driver) as other:
+            await other.admin.create_topic("orders", partitions=1)
+            await send(other, "orders", [b"a"])
+        primary.client._open().cache.metadata_offset += 1_000_000  # as seen before the source lost its disks
+        await standby.follow_once(primary)
+        assert await standby.committed("orders") == [b"a"]
+
+    play(script)
+
+
+def test_the_follower_logs_each_topic_that_it_deletes(monkeypatch):
+    async def script(primary, standby):
+        await copied_topic(primary, standby)
+        await primary.admin.delete_topic("orders")
+        await standby.follow_once(primary)
+
+    lines = []
+    monkeypatch.setattr(
+        logging.getLogger("logcluster.standby"), "warning", lambda text, *args: lines.append(text % args)
+    )
+    play(script)
+    assert sum("deleted topic 'orders'" in line for line in lines) == 1

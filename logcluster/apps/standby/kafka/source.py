@@ -172,7 +172,7 @@ class KafkaSource:
             if activities and asked_ms >= deadline_ms:
                 raise StandbyRefused(
                     f"Kafka is still in use: {'; '.join(activities[:3])}{'; ...' if activities[3:] else ''}",
-                    hint="stop the producers and consumers of these topics, and run the command again",
+                    hint="stop the producers and consumers of these topics",
                 )
             if activities:
                 earlier, quiet_until_ms = positions, clock.monotonic_ms() + QUIET_MS
