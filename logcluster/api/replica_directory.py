@@ -118,6 +118,9 @@ def _remote_status(replica: Replica) -> pb.RemoteLogStatus:
     if start_offset < remote.end_offset:
         status.size_bytes, status.segment_count = remote.size_bytes, remote.segment_count
         status.manifest = remote.manifest
+    if replica.remote_reads is not None:
+        for kind, error in replica.remote_reads.problems(replica):
+            status.problems.add(kind=kind, message=error.message, hint=error.hint)
     return status
 
 

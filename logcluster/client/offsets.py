@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Literal
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Literal, TypeVar
 
 from logcluster.client.connections import call
 from logcluster.client.context import Context
+from logcluster.client.fetching.stalls import Stalls, logger
 from logcluster.client.metadata import Metadata
 from logcluster.client.records import Timestamp
-from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClusterError, UnknownServerError
+from logcluster.client.retry import retry
+from logcluster.model.errors import (
+    InvalidRequest,
+    LeaderNotAvailable,
+    LogClusterError,
+    RemoteStorageUnavailable,
+    RequestTimedOut,
+    UnknownServerError,
+)
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
 
+Result = TypeVar("Result")
 Isolation = Literal["read_uncommitted", "read_committed"]
 Query = Literal["earliest", "latest"] | Timestamp
 
@@ -35,6 +46,39 @@ def isolation_to_wire(isolation: str) -> data_pb2.Isolation.ValueType:
     if value is None:
         raise InvalidRequest(f"isolation {isolation!r} is unknown", hint='use "read_committed" or "read_uncommitted"')
     return value
+
+
+async def retry_lookup(attempt: Callable[[int], Awaitable[Result]], context: Context) -> Result:
+    """Repeat a lookup until the request timeout, as `retry` does, and log it if the object store is the obstacle.
+
+    Raises:
+        LogClusterError: the error of the last attempt, or the store's error if that attempt only ran out of time.
+    """
+    stalls: Stalls[str] = Stalls(context.clock, action="look up")
+
+    def on_failure(error: LogClusterError) -> None:
+        if isinstance(error, RemoteStorageUnavailable):
+            stalls.failed("offsets", error)
+        elif not isinstance(error, RequestTimedOut):
+            stalls.forget("offsets")
+
+    try:
+        return await retry(
+            attempt,
+            clock=context.clock,
+            generator=context.generator,
+            policy=context.policy,
+            timeout_ms=context.options.request_timeout_ms,
+            on_failure=on_failure,
+        )
+    except RequestTimedOut as error:
+        if stalls.last_error is not None:
+            raise stalls.last_error from error
+        raise
+    except asyncio.CancelledError:
+        if stalls.last_error is not None:  # the caller's own timeout cannot name the cause
+            logger.warning("gave up looking up offsets: RemoteStorageUnavailable: %s", stalls.last_error.message)
+        raise
 
 
 async def look_up_offsets(

@@ -25,8 +25,8 @@ def tiering_source(status: TieringStatus, findings: Callable[[], Sequence[Findin
         sink.put("logcluster_tiering_errors_total", status.errors["write"], "write")
         sink.put("logcluster_tiering_errors_total", status.errors["read"], "read")
         sink.put("logcluster_tiering_unconfirmed_brokers", len(status.unshared_broker_ids))
-        counts = {finding.kind: finding.affected_count for finding in findings()}
+        found = findings()
         for kind in KINDS:
-            sink.put("logcluster_tiering_problems", counts.get(kind, 0), kind)
+            sink.put("logcluster_tiering_problems", sum(one.affected_count for one in found if one.kind == kind), kind)
 
     return collect

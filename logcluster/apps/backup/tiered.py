@@ -15,8 +15,9 @@ from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.client.admin.descriptions import ReplicaFacts, replica_facts
 from logcluster.client.client import Client
 from logcluster.client.connections import Stubs, call
-from logcluster.core.tiering.blocks import BlockEntry, damaged
-from logcluster.core.tiering.manifest import Extent, Listing, count_below
+from logcluster.core.tiering.blocks import BlockEntry
+from logcluster.core.tiering.lookup import extent_at
+from logcluster.core.tiering.manifest import Extent, Listing
 from logcluster.core.tiering.names import partition_folder
 from logcluster.model.errors import InvalidConfig, LogClusterError, NotLeaderOrFollower, RemoteDataDamaged
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -177,9 +178,7 @@ class TieredPartition:
         self._listings = {}
         while True:
             listing = self._listings[name] = earlier.get(name) or await folder.listing(name)
-            extent = listing[count_below(listing, offset)]
-            if offset < extent.base_offset:
-                raise damaged(range(offset, extent.base_offset), "they were never uploaded")
+            extent = extent_at(listing, offset)
             if not extent.is_page:
                 return extent
             name = extent.name

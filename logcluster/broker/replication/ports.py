@@ -98,6 +98,9 @@ class RemoteReads(Protocol):
     ) -> ReplicaRead | None:
         """As `reads.read_cached`, for a readable offset below the local log. None starts a load in the background."""
 
+    def problems(self, replica: Replica) -> list[tuple[str, LogClusterError]]:
+        """What is known to fail for a partition that this broker leads: "damaged", "write" or "read", and why."""
+
     def wake_on_load(self, woken: asyncio.Future[None]) -> None:
         """Complete the future when the next load ends. A load may still wait for memory, so use a timeout too."""
 

@@ -6,12 +6,11 @@ None of it makes the broker unready: restarting it, or sending clients elsewhere
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple, get_args
+from typing import Final, NamedTuple, get_args
 
-from logcluster.broker.tiering.status import TieringStatus
-from logcluster.model.errors import LogClusterError, RemoteDataDamaged
+from logcluster.broker.tiering.status import Kind, TieringStatus, kind_of
+from logcluster.model.errors import LogClusterError
 
-Kind = Literal["store", "write", "read", "damaged", "unshared"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 _EFFECTS: Final[Mapping[Kind, str]] = {
     "write": "uploads or cleanup fail",
@@ -19,13 +18,15 @@ _EFFECTS: Final[Mapping[Kind, str]] = {
     "damaged": "an object is missing or damaged",
 }
 _NAMES_SHOWN_MAX: Final = 3
+_DAMAGED_SHOWN_MAX: Final = 10
+_DAMAGED_HINT: Final = "`logcluster partition ls --unhealthy` lists the damaged offsets of every partition"
 _UNSHARED_HINT: Final = (
     "give all brokers the same tiering.url, tiering.endpoint and access; a folder must be on a shared file system"
 )
 
 
 class Finding(NamedTuple):
-    """One kind of problem. `affected_count` is the number of partitions or brokers that have it."""
+    """A problem. The `affected_count`s of one kind add up to the number of partitions or brokers that have it."""
 
     kind: Kind
     affected_count: int
@@ -34,7 +35,7 @@ class Finding(NamedTuple):
 
 
 def findings(status: TieringStatus, unshared: Mapping[int, str], store_error: LogClusterError | None) -> list[Finding]:
-    """Return at most one finding of each kind.
+    """Return at most one finding of each kind, but one for each damage, because each has its own remedy.
 
     Args:
         unshared: why each of these brokers cannot read this broker's objects.
@@ -45,8 +46,11 @@ def findings(status: TieringStatus, unshared: Mapping[int, str], store_error: Lo
         found.append(Finding("store", 1, f"the store cannot be used: {store_error.message}", store_error.hint))
     errors: dict[Kind, dict[str, LogClusterError]] = {}
     for (partition, operation), problem in status.problems.items():
-        kind: Kind = "damaged" if isinstance(problem.error, RemoteDataDamaged) else operation
-        errors.setdefault(kind, {})[str(partition)] = problem.error
+        errors.setdefault(kind_of(operation, problem.error), {})[str(partition)] = problem.error
+    damaged = [*errors.pop("damaged", {}).items()]
+    for partition, known in status.damage.items():
+        damaged += [(str(partition), damage.error) for damage in known.values() if damage.is_recent]
+    found += _damage_findings(sorted(damaged, key=lambda pair: (pair[0], pair[1].message)))
     for kind, by_partition in errors.items():
         names = sorted(by_partition)
         more = f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else ""
@@ -58,4 +62,17 @@ def findings(status: TieringStatus, unshared: Mapping[int, str], store_error: Lo
         reasons = "; ".join(f"broker {broker_id}: {reason}" for broker_id, reason in sorted(unshared.items()))
         message = f"local segments are kept for replicas that cannot read the store ({reasons})"
         found.append(Finding("unshared", len(unshared), message, _UNSHARED_HINT))
+    return found
+
+
+def _damage_findings(damaged: list[tuple[str, LogClusterError]]) -> list[Finding]:
+    found = []
+    names: set[str] = set()
+    for name, error in damaged[:_DAMAGED_SHOWN_MAX]:
+        message = f"{_EFFECTS['damaged']} for {name}: {error.message}"
+        found.append(Finding("damaged", int(name not in names), message, error.hint))
+        names.add(name)
+    if rest := damaged[_DAMAGED_SHOWN_MAX:]:
+        count = len({name for name, _ in rest} - names)
+        found.append(Finding("damaged", count, f"{_EFFECTS['damaged']} in {len(rest)} more places", _DAMAGED_HINT))
     return found

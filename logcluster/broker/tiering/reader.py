@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
@@ -18,11 +18,13 @@ from typing import Final, TypeVar
 from logcluster.broker.replication.ports import ReplicaRead
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.tiering.cache import LoadingCache
+from logcluster.broker.tiering.read_failures import ReadFailures
 from logcluster.broker.tiering.status import TieringStatus
-from logcluster.broker.tiering.timestamps import RemoteTimestamps
-from logcluster.core.tiering.blocks import Block, BlockEntry, damaged
-from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing, count_below
-from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
+from logcluster.broker.tiering.timestamps import find_in_store
+from logcluster.core.tiering.blocks import Block, BlockEntry
+from logcluster.core.tiering.lookup import extent_at, never_uploaded
+from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing
+from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.model.limits import MIB
 from logcluster.objects.remote_partition import RemotePartition
 from logcluster.record.timestamp_search import TimestampOffset
@@ -56,6 +58,7 @@ class RemoteReader:
         self,
         folder_of: Callable[[Replica], RemotePartition],
         status: TieringStatus,
+        failures: ReadFailures,
         *,
         cache_bytes_max: int,
         clock: Clock,
@@ -65,6 +68,7 @@ class RemoteReader:
         self._disk = disk
         self._folder_of = folder_of
         self._status = status
+        self._failures = failures
         self._clock = clock
         self._waiters: list[asyncio.Future[None]] = []
         # Separate budgets, so that blocks never displace the indexes through which their readers find them.
@@ -88,17 +92,19 @@ class RemoteReader:
             segment, entry = found
             block = self._blocks.get(*self._block_load(replica, segment, entry))
         except LogClusterError as error:
-            self._status.failed(replica.topic_partition, "read", error, self._clock.monotonic_ms())
-            raise
+            raise self._failures.reported(replica, error) from None
         if block is None:
             return None
-        self._status.succeeded(replica.topic_partition, "read")
+        self._status.has_read(replica.topic_partition, offset)
         data, next_offset = block.batches, entry.next_offset
         if offset > entry.base_offset or len(data) > size_bytes_max or next_offset > end_offset:
             data, next_offset = take_batches(data, offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
         if next_offset == entry.next_offset:
             self._read_ahead(replica, next_offset)
         return LogRead(data, next_offset, False), block.aborted_between(offset, next_offset) if finds_aborted else ()
+
+    def problems(self, replica: Replica) -> list[tuple[str, LogClusterError]]:
+        return [*self._status.of_partition(replica.topic_partition)]
 
     def wake_on_load(self, woken: asyncio.Future[None]) -> None:
         self._waiters.append(woken)
@@ -126,15 +132,15 @@ class RemoteReader:
             offsets = range(max(offsets.start, replica.start_offset), offsets.stop)
             if not (offsets and remote.has_records):
                 return None
+            search = partial(find_in_store, folder, remote.manifest, offsets, timestamp_ms, self._clock, self._disk)
             try:
-                search = RemoteTimestamps(folder, await folder.listing(remote.manifest), offsets, self._disk)
-                if timestamp_ms is None:
-                    return await search.find_newest()
-                return await search.find(timestamp_ms, now_ms=self._clock.now_ms())
+                found = await self._failures.checked(replica, search)
             except LogClusterError as error:
                 if replica.remote.revision == remote.revision:  # otherwise, the object may just have been replaced
-                    self._status.failed(replica.topic_partition, "read", error, self._clock.monotonic_ms())
-                    raise
+                    raise self._failures.reported(replica, error) from None
+            else:
+                self._status.succeeded(replica.topic_partition, "read")
+                return found
 
     def _wake(self) -> None:
         waiters, self._waiters = self._waiters, []
@@ -145,24 +151,41 @@ class RemoteReader:
         """Find the block that covers an offset; None while an object on the way is loading."""
         remote, folder = replica.remote, self._folder_of(replica)
         if offset >= remote.end_offset:
-            raise damaged(range(remote.end_offset, replica.log.log_start_offset), "they were never uploaded")
+            self._raise_gap(replica, never_uploaded(range(remote.end_offset, replica.log.log_start_offset)))
+            return None
         extent_count = remote.segment_count // PAGE_SEGMENTS + min(remote.segment_count, PAGE_SEGMENTS)
-        listing = self._listing(folder, remote.manifest, extent_count)
+        listing = self._listing(replica, folder, remote.manifest, extent_count)
         while listing is not None:
-            extent = listing[count_below(listing, offset)]
-            if offset < extent.base_offset:
-                raise damaged(range(offset, extent.base_offset), "they were never uploaded")
+            try:
+                extent = extent_at(listing, offset)
+            except RemoteDataDamaged as gap:
+                self._raise_gap(replica, gap)
+                return None
             if not extent.is_page:
                 size_bytes = extent.index_size_bytes * _INDEX_EXPANSION + _ENTRY_SIZE_BYTES
-                index = self._indexes.get(folder.path(extent.name), size_bytes, partial(folder.index, extent))
+                index = self._indexed(replica, folder.path(extent.name), size_bytes, partial(folder.index, extent))
                 if index is None:
                     return None
                 return extent, index[bisect_right(index, offset, key=attrgetter("next_offset"))]
-            listing = self._listing(folder, extent.name, extent.segment_count)
+            listing = self._listing(replica, folder, extent.name, extent.segment_count)
         return None
 
-    def _listing(self, folder: RemotePartition, name: str, extent_count: int) -> Listing | None:
-        return self._indexes.get(folder.path(name), extent_count * _EXTENT_SIZE_BYTES, partial(folder.listing, name))
+    def _raise_gap(self, replica: Replica, gap: RemoteDataDamaged) -> None:
+        """Return while the gap is not confirmed. A former leader's local start may be ahead of its metadata."""
+
+        async def load() -> None:
+            raise gap
+
+        self._indexed(replica, (replica.topic_id_partition, gap.message), _ENTRY_SIZE_BYTES, load)
+
+    def _listing(self, replica: Replica, folder: RemotePartition, name: str, extent_count: int) -> Listing | None:
+        size_bytes = extent_count * _EXTENT_SIZE_BYTES
+        return self._indexed(replica, folder.path(name), size_bytes, partial(folder.listing, name))
+
+    def _indexed(
+        self, replica: Replica, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[Value]]
+    ) -> Value | None:
+        return self._indexes.get(key, size_bytes, partial(self._failures.checked, replica, load))
 
     def _block_load(
         self, replica: Replica, segment: Extent, entry: BlockEntry
@@ -171,7 +194,7 @@ class RemoteReader:
         folder = self._folder_of(replica)
 
         async def load() -> Block:
-            block = await folder.block(segment, entry)
+            block = await self._failures.checked(replica, partial(folder.block, segment, entry))
             self._status.read_bytes += entry.size_bytes
             return block
 

@@ -11,6 +11,7 @@ from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.tiering import local_log
 from logcluster.broker.tiering.led_partition import LedPartition
 from logcluster.broker.tiering.ports import RemoteLogCommitter, StoreSharing
+from logcluster.broker.tiering.read_failures import ReadFailures
 from logcluster.broker.tiering.reader import RemoteReader
 from logcluster.broker.tiering.status import TieringStatus
 from logcluster.broker.tiering.writer import Services
@@ -64,6 +65,7 @@ class Tiering:
         self._reader = RemoteReader(
             self._folder_of,
             self.status,
+            ReadFailures(replicas, committer, self.status),
             cache_bytes_max=cache_bytes_max,
             clock=replicas.clock,
             disk=replicas.disk,
@@ -103,6 +105,7 @@ class Tiering:
                 replica = partition.replica
                 tier.check()
                 led.append(replica)
+                self.status.forget_below(replica.topic_partition, replica.start_offset)
                 unshared.update(tier.unshared_replicas())
                 if replica.config.remote_storage_enable:
                     backlog_bytes += local_log.bytes_above(replica, replica.remote.covered_offset, with_active=False)

@@ -5,20 +5,44 @@ Lookups are rare, and read a few objects each, so they bypass the cache.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
+from typing import Final, TypeVar
 
 from logcluster.core.tiering.blocks import BlockEntry
 from logcluster.core.tiering.manifest import Extent, Listing
+from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.objects.remote_partition import RemotePartition
 from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
 from logcluster.record.timestamps import NO_TIMESTAMP
+from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 
+Value = TypeVar("Value")
+REQUEST_MS_MAX: Final = 4_000
+"""Less than the 5 s that clients wait for a lookup, so that they learn why it fails."""
 
-class RemoteTimestamps:
-    """Searches one range of offsets. Every method raises as `RemotePartition`."""
+
+async def find_in_store(
+    folder: RemotePartition, manifest: str, offsets: range, timestamp_ms: int | None, clock: Clock, disk: DiskExecutor
+) -> TimestampOffset | None:
+    """Search as `RemoteReads.find_timestamp`. Raises as `RemotePartition`."""
+    search = _RemoteTimestamps(folder, await _in_time(folder.listing(manifest)), offsets, disk)
+    return await (search.find_newest() if timestamp_ms is None else search.find(timestamp_ms, now_ms=clock.now_ms()))
+
+
+async def _in_time(request: Awaitable[Value]) -> Value:
+    try:
+        async with asyncio.timeout(REQUEST_MS_MAX / 1000):
+            return await request
+    except TimeoutError:
+        raise RemoteStorageUnavailable(f"the object store has not responded for {REQUEST_MS_MAX} ms") from None
+
+
+class _RemoteTimestamps:
+    """Searches one range of offsets."""
 
     def __init__(self, folder: RemotePartition, manifest: Listing, offsets: range, disk: DiskExecutor) -> None:
         self._folder = folder
@@ -66,9 +90,10 @@ class RemoteTimestamps:
             return part.next_offset > self._offsets.start and part.base_offset < self._offsets.stop and is_wanted(part)
 
         for extent in filter(visit, self._manifest):
-            for segment in filter(visit, await self._folder.listing(extent.name)) if extent.is_page else (extent,):
-                for entry in filter(visit, await self._folder.index(segment)):
-                    yield (await self._folder.block(segment, entry)).batches
+            page = await _in_time(self._folder.listing(extent.name)) if extent.is_page else None
+            for segment in (extent,) if page is None else filter(visit, page):
+                for entry in filter(visit, await _in_time(self._folder.index(segment))):
+                    yield (await _in_time(self._folder.block(segment, entry))).batches
 
 
 def _search(search: TimestampSearch, batches: bytes) -> bool:

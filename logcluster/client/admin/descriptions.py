@@ -76,6 +76,18 @@ class QuorumFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteLogProblem:
+    """A failure of a tiered partition's work on the object store."""
+
+    kind: str
+    """`damaged` (an object is missing or fails its checksum), `write` (uploads or cleanup) or `read`."""
+    message: str
+    """What has failed."""
+    hint: str
+    """What to do about it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteLogFacts:
     """The part of a tiered partition that is in the object store. It starts at `ReplicaFacts.log_start_offset`."""
 
@@ -91,6 +103,8 @@ class RemoteLogFacts:
     """The size of the partition in the store and on the replica's disk, counting each record once."""
     manifest: str
     """The name of the object that lists the segments. Every upload replaces it."""
+    problems: tuple[RemoteLogProblem, ...] = ()
+    """What the leader knows to fail. It knows of damage once a read has met it during its leadership."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -252,4 +266,5 @@ def _remote_log_facts(remote: admin_pb2.RemoteLogStatus) -> RemoteLogFacts:
         segment_count=remote.segment_count,
         total_size_bytes=remote.total_size_bytes,
         manifest=remote.manifest,
+        problems=tuple(RemoteLogProblem(kind=one.kind, message=one.message, hint=one.hint) for one in remote.problems),
     )

@@ -13,8 +13,7 @@ from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.client.offsets import Query, look_up_offsets
-from logcluster.client.retry import retry
+from logcluster.client.offsets import Query, look_up_offsets, retry_lookup
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.record.batch import decode_records
@@ -95,13 +94,7 @@ async def ask_leaders(context: Context, queries: Mapping[TopicPartition, Query])
         led = {name: query for name, query in queries.items() if _leader_id(context, name) is not None}
         return await look_up_offsets(led, context=context, timeout_ms=left_ms) if led else {}
 
-    return await retry(
-        attempt,
-        clock=context.clock,
-        generator=context.generator,
-        policy=context.policy,
-        timeout_ms=context.options.request_timeout_ms,
-    )
+    return await retry_lookup(attempt, context)
 
 
 def _leader_id(context: Context, name: TopicPartition) -> int | None:

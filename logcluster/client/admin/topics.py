@@ -13,7 +13,7 @@ from logcluster.client.admin.topic_counts import check_counts
 from logcluster.client.connections import call
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.client.offsets import look_up_offsets
+from logcluster.client.offsets import look_up_offsets, retry_lookup
 from logcluster.client.records import Point, Timestamp, normalize_point
 from logcluster.client.retry import AfterUnknownOutcome
 from logcluster.model.errors import (
@@ -201,10 +201,11 @@ async def list_offsets(calls: AdminCalls, topic: str, point: Point, *, isolation
             "an offset cannot be looked up by offset", hint='pass "earliest", "latest", a datetime or a Timestamp'
         )
     names = [TopicPartition(topic, partition.partition) for partition in facts.partitions]
-    found = await calls.retry(
+    found = await retry_lookup(
         lambda left_ms: look_up_offsets(
             dict.fromkeys(names, normal), context=calls.context, isolation=isolation, timeout_ms=left_ms
-        )
+        ),
+        calls.context,
     )
     return [found[name] for name in names]
 

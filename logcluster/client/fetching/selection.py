@@ -9,9 +9,8 @@ from logcluster.client.context import Context
 from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.client.fetching.partition_source import PartitionSource
 from logcluster.client.fetching.subscription import PartitionState, Subscription
-from logcluster.client.offsets import look_up_offsets
+from logcluster.client.offsets import look_up_offsets, retry_lookup
 from logcluster.client.records import PartitionKey, Point, Points, Timestamp, normalize_point
-from logcluster.client.retry import retry
 from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import AclOperation
@@ -120,7 +119,7 @@ class Selection(PartitionSource):
                 queries[state.name] = point
         if not queries:
             return
-        found = await retry(
+        found = await retry_lookup(
             lambda left_ms: look_up_offsets(
                 queries,  # type: ignore[arg-type]  # only names and times are left
                 context=self._context,
@@ -128,10 +127,7 @@ class Selection(PartitionSource):
                 timeout_ms=left_ms,
                 topic_ids={state.topic: state.topic_id for state in states},
             ),
-            clock=self._context.clock,
-            generator=self._context.generator,
-            policy=self._context.policy,
-            timeout_ms=self._context.options.request_timeout_ms,
+            self._context,
         )
         for state in states:
             if state.name in found:
@@ -160,10 +156,4 @@ async def find_positions(fetcher: Fetcher, states: list[PartitionState], *, cont
         for error in failures.values():
             raise error
 
-    await retry(
-        attempt,
-        clock=context.clock,
-        generator=context.generator,
-        policy=context.policy,
-        timeout_ms=context.options.request_timeout_ms,
-    )
+    await retry_lookup(attempt, context)

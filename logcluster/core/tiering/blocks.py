@@ -146,5 +146,6 @@ def damaged(part: Extent | BlockEntry | range, problem: str) -> RemoteDataDamage
         f"offsets {first} to {after - 1} cannot be read from the object store: {problem}",
         hint=f"restore the object in the store, or give up these records and continue at offset {after} "
         "(`logcluster group reset` or `logcluster queue reset`)",
+        first_offset=first,
         next_offset=after,
     )

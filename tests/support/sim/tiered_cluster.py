@@ -32,6 +32,18 @@ class TieredCluster:
             for value in records:
                 await producer.send(topic, value, **{"partition": 0, **options})
 
+    async def fill(self, count=30, *, topic="t"):
+        """Create a topic, and wait until all of its records but the last few are only in the store."""
+        await self.create(topic=topic)
+        await self.send(values(count), topic=topic)
+        await self.wait(lambda: self.partition_on(self.leader_node(topic), topic).log.log_start_offset >= count - 3)
+
+    def segment_at(self, offset, topic="t"):
+        """The path of the segment that starts at an offset."""
+        topic_id = self.partition_on(self.leader_node(topic), topic).topic_id_partition.topic_id
+        paths = (path for path in self.objects("segment") if topic_id.hex() in path)
+        return next(path for path in paths if self.bucket.objects[path][:8] == offset.to_bytes(8, "big"))
+
     def running(self):
         return [node for node in self.world.nodes.values() if node.node is not None and node.is_active]
 
@@ -67,10 +79,10 @@ class TieredCluster:
     def outage(self, kind, node_id=None):
         return self.bucket.suffering(Outage(kind, node_id))
 
-    async def fetch(self, offset, *others, **fields):
-        """One fetch of `t` from its leader, with any other (topic, offset). Returns the answers by topic."""
-        wanted = [{"topic": topic, "fetch_offset": at} for topic, at in (("t", offset), *others)]
-        stubs = self.client._open().connections.stubs(self.leader_node().node_id)
+    async def fetch(self, offset, *others, topic="t", **fields):
+        """One fetch of a topic from its leader, with any other (topic, offset). Returns the answers by topic."""
+        wanted = [{"topic": name, "fetch_offset": at} for name, at in ((topic, offset), *others)]
+        stubs = self.client._open().connections.stubs(self.leader_node(topic).node_id)
         response = await call(stubs.data.Fetch, data_pb2.FetchRequest(partitions=wanted, **fields), timeout_ms=20_000)
         return {answer.topic: answer for answer in response.partitions}
 

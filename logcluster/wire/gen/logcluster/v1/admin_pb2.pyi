@@ -1573,6 +1573,7 @@ class RemoteLogStatus(_message.Message):
     SEGMENT_COUNT_FIELD_NUMBER: _builtins.int
     TOTAL_SIZE_BYTES_FIELD_NUMBER: _builtins.int
     MANIFEST_FIELD_NUMBER: _builtins.int
+    PROBLEMS_FIELD_NUMBER: _builtins.int
     local_start_offset: _builtins.int
     """The first offset on the replica's disk."""
     end_offset: _builtins.int
@@ -1583,6 +1584,10 @@ class RemoteLogStatus(_message.Message):
     """The size of the partition in the store and on the replica's disk, counting each record once."""
     manifest: _builtins.str
     """The object that lists the segments, within the partition's folder. Every upload replaces it."""
+    @_builtins.property
+    def problems(self) -> _containers.RepeatedCompositeFieldContainer[Global___RemoteLogProblem]:
+        """What is known to fail. Only the leader reports it."""
+
     def __init__(
         self,
         *,
@@ -1592,14 +1597,42 @@ class RemoteLogStatus(_message.Message):
         segment_count: _builtins.int = ...,
         total_size_bytes: _builtins.int = ...,
         manifest: _builtins.str = ...,
+        problems: _abc.Iterable[Global___RemoteLogProblem] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "local_start_offset", b"local_start_offset", "manifest", b"manifest", "segment_count", b"segment_count", "size_bytes", b"size_bytes", "total_size_bytes", b"total_size_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "local_start_offset", b"local_start_offset", "manifest", b"manifest", "problems", b"problems", "segment_count", b"segment_count", "size_bytes", b"size_bytes", "total_size_bytes", b"total_size_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoteLogStatus: _TypeAlias = RemoteLogStatus  # noqa: Y015
+
+@_typing.final
+class RemoteLogProblem(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    HINT_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """"damaged" (an object is missing or fails its checksum), "write" (uploads or cleanup) or "read"."""
+    message: _builtins.str
+    hint: _builtins.str
+    """What to do about it."""
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        message: _builtins.str = ...,
+        hint: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hint", b"hint", "kind", b"kind", "message", b"message"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RemoteLogProblem: _TypeAlias = RemoteLogProblem  # noqa: Y015
 
 @_typing.final
 class FollowerStatus(_message.Message):
