@@ -243,13 +243,9 @@ class Leadership(Role[int]):
         A batch that is out of order may follow one that was refused for this: told the same, its producer sends both
         again. librdkafka would begin a new epoch otherwise, and write other batches twice.
         """
-        space = self.replica.space
         try:
             self.replica.check_writable()
-            if self.tier is not None:
-                self.tier.check_room()
-            if space is not None and space.room >= _FULL:
-                self._refuse_full()
+            self._take_room(0)
             if acks_all:
                 self.state.check_can_commit()
         except LogClusterError as error:
@@ -268,11 +264,7 @@ class Leadership(Role[int]):
             if self.is_over:
                 raise self._over()
             replica.check_writable()
-            if self.tier is not None:
-                self.tier.check_room()
-            size_bytes = sum([len(batch) for batch, _ in batches])
-            if replica.space is not None and replica.space.take(size_bytes) >= _FULL:
-                self._refuse_full()
+            self._take_room(sum([len(batch) for batch, _ in batches]))
             if acks_all and (state.has_full_member or state.is_under_min):
                 state.check_can_commit()
             if self.guard is not None:
@@ -351,10 +343,7 @@ class Leadership(Role[int]):
         """
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
-        if self.tier is not None:
-            self.tier.check_room()
-        if replica.space is not None and replica.space.take(len(data)) >= _FULL:
-            self._refuse_full()
+        self._take_room(len(data))
         state.check_can_commit()
         try:
             log.append(data, headers, allow_gap=True, now_ms=clock.now_ms())
@@ -379,6 +368,14 @@ class Leadership(Role[int]):
         raise NotLeaderOrFollower(
             "the replica's log is damaged", topic=self.replica.topic, partition=self.replica.index
         ) from error
+
+    def _take_room(self, size_bytes: int) -> None:
+        """Account for an append. Raises as `LeaderTier.check_room` and `_refuse_full`."""
+        if self.tier is not None:
+            self.tier.check_room()
+        space = self.replica.space
+        if space is not None and space.take(size_bytes) >= _FULL:
+            self._refuse_full()
 
     def _refuse_full(self) -> NoReturn:
         """There is no room here for records of users.

@@ -65,9 +65,8 @@ class LedPartition:
             )
 
     def _is_short_of_space(self) -> bool:
-        state = self._leadership.state
         is_own_short = self._services.replicas.disk_room is not DiskSpaceLevel.PLENTY
-        return is_own_short or state.has_full_member or state.has_member_short_of_space()
+        return is_own_short or self._leadership.state.has_member_short_of_space()
 
     def _is_behind(self) -> bool:
         try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from logcluster.broker.replication.replica import Replica
+from logcluster.broker.replication.sizes import bytes_from
 from logcluster.storage.log_retention import count_deletable, newest_ms
 from logcluster.storage.segment_set import segment_for
 
@@ -48,10 +49,10 @@ def next_upload(replica: Replica, offset: int, *, now_ms: int, may_take_active: 
     return Upload(range(offset, segment.next_offset), age_timestamp_ms)
 
 
-def bytes_above(replica: Replica, offset: int, *, with_active: bool) -> int:
-    """The size of the segments that start at or above `offset`."""
-    segments = replica.log.files.segments.segments
-    return sum(one.size_bytes for one in segments[: None if with_active else -1] if one.base_offset >= offset)
+def backlog_bytes(replica: Replica) -> int:
+    """The size of the records in closed segments that wait for their upload."""
+    log, active = replica.log, replica.log.files.segments.active
+    return max(0, bytes_from(log, replica.remote.covered_offset) - (0 if active is None else active.size_bytes))
 
 
 def expired_offset(

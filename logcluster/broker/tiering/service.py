@@ -108,7 +108,7 @@ class Tiering:
                 self.status.forget_below(replica.topic_partition, replica.start_offset)
                 unshared.update(tier.unshared_replicas())
                 if replica.config.remote_storage_enable:
-                    backlog_bytes += local_log.bytes_above(replica, replica.remote.covered_offset, with_active=False)
+                    backlog_bytes += local_log.backlog_bytes(replica)
         status = self.status
         status.partition_count = sum(replica.is_tiered for replica in led)
         status.remote_bytes = sum(replica.remote.size_bytes for replica in led)

@@ -14,6 +14,7 @@ from typing import Final
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replica_manager import ReplicaManager
+from logcluster.broker.replication.sizes import bytes_from
 from logcluster.broker.tiering import local_log
 from logcluster.broker.tiering.garbage import sweep
 from logcluster.broker.tiering.ports import RemoteLogCommitter, StoreSharing
@@ -163,7 +164,7 @@ class RemoteWriter:
         size_bytes -= sum(segment.size_bytes for segment in segments[:deleted])
         offset = expired_offset(
             segments[deleted:],
-            size_bytes=size_bytes + local_log.bytes_above(replica, remote.end_offset, with_active=True),
+            size_bytes=size_bytes + bytes_from(replica.log, remote.end_offset, whole_segments_only=True),
             now_ms=self._clock.now_ms(),
             retention_ms=config.retention_ms,
             retention_bytes=config.retention_bytes,

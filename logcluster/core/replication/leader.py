@@ -183,11 +183,8 @@ class LeaderState:
             )
 
     def has_member_short_of_space(self) -> bool:
-        """Whether the disk of an in-sync follower is nearly full."""
-        return any(
-            remote.room is not DiskSpaceLevel.PLENTY and remote.broker_id in self.in_sync_replicas
-            for remote in self._remotes.values()
-        )
+        """Whether the disk of a follower that commits wait for is full, or nearly so."""
+        return any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._in_sync_remotes)
 
     def has_successor_with_room(self) -> bool:
         """Could another in-sync replica lead and take what this one has no room for?"""
