@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin import balance, drain, moves, quorum, upgrade
+from logcluster.cli.admin import balance, drain, moves, quorum, topic_tiering, upgrade
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within, move_columns, partition_row
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows
@@ -142,7 +142,7 @@ async def partition_ls(
         str | None, typer.Argument(metavar="TOPIC", help="Name of the topic. [default: all topics]")
     ] = None,
     unhealthy: Annotated[
-        bool, typer.Option("--unhealthy", help="List only under-replicated and offline partitions.")
+        bool, typer.Option("--unhealthy", help="List only the partitions whose state is not ok.")
     ] = False,
 ) -> None:
     """List partitions with their leaders and in-sync replicas."""
@@ -151,11 +151,14 @@ async def partition_ls(
             found = list((await client.admin.list_topics(include_internal=True)).values())
         else:
             found = [await client.admin.describe_topic(topic)]
-    rows = [partition_row(facts.name, partition) for facts in found for partition in facts.partitions]
+        leaders = await topic_tiering.ask_leaders(settings, client, found)
+    rows = [row for facts in found for row in topic_tiering.partition_rows(facts, leaders)]
     if unhealthy:
         rows = [row for row in rows if row["state"] != "ok"]
     columns = ["topic", "partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "offline_replicas"]
     print_rows(settings, rows, [*columns, "state", *move_columns(rows)])
+    if not settings.is_json:
+        topic_tiering.note_problems(rows)
 
 
 @command(partitions, "elect", example="logcluster partition elect\nlogcluster partition elect orders 3")

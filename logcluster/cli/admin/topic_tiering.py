@@ -1,21 +1,28 @@
-"""The part of `topic describe` that shows which records are on disk and which are in the object store."""
+"""What `topic describe` and `partition ls` show of the object store: where the records are, and what fails."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
+from logcluster.cli.connection import partition_row
 from logcluster.cli.output import note, print_table
 from logcluster.model.errors import LogClusterError
 from logcluster.model.sizes import format_size
 from logcluster.runtime.window import for_each
 
 if TYPE_CHECKING:
+    from logcluster.cli.command import Settings
     from logcluster.client.admin.descriptions import ReplicaFacts
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
 
+Leaders = Mapping[tuple[bytes, int], "ReplicaFacts"]
+"""The leaders' replicas, by topic ID and partition."""
 REQUESTS_MAX: Final = 16
+WAIT_MS_MAX: Final = 3_000
+_STATES: Final = {"damaged": "store-damaged", "write": "store-writes-fail", "read": "store-reads-fail"}
 _FIELDS: Final = (
     "local_start_offset",
     "local_size_bytes",
@@ -26,23 +33,56 @@ _FIELDS: Final = (
 )
 
 
-async def remote_rows(client: Client, topic: TopicFacts) -> list[dict[str, int | None]]:
-    """The fields to add to each partition's row, as its leader reports them; empty if the topic is not tiered."""
-    led: dict[int, ReplicaFacts] = {}
+async def ask_leaders(settings: Settings, client: Client, topics: Sequence[TopicFacts]) -> Leaders:
+    """Describe the leaders' replicas. A broker that does not respond soon is left out, with a note."""
+    import asyncio
+
+    led: dict[tuple[bytes, int], ReplicaFacts] = {}
+    names = [topics[0].name] if len(topics) == 1 else []
+    deadline = asyncio.get_running_loop().time() + min(WAIT_MS_MAX, settings.timeout_ms // 3) / 1000
 
     async def ask(broker_id: int) -> None:
         try:
-            replicas = await client.admin.describe_replicas([topic.name], broker_id=broker_id)
-        except LogClusterError as error:
-            note(f"broker {broker_id} did not describe its replicas: {error.message}")
+            async with asyncio.timeout_at(deadline):
+                replicas = await client.admin.describe_replicas(names, broker_id=broker_id)
+        except (LogClusterError, TimeoutError) as error:
+            reason = error.message if isinstance(error, LogClusterError) else "no response in time"
+            note(f"broker {broker_id} did not describe its replicas: {reason}")
         else:
-            led.update({one.partition: one for one in replicas if one.is_leader and one.topic_id == topic.topic_id})
+            led.update({(one.topic_id, one.partition): one for one in replicas if one.is_leader})
 
-    leader_ids = {partition.leader_id for partition in topic.partitions if partition.leader_id is not None}
+    leader_ids = {one.leader_id for topic in topics for one in topic.partitions if one.leader_id is not None}
     await for_each(sorted(leader_ids), ask, count_max=REQUESTS_MAX)
-    if all(replica.remote is None for replica in led.values()):
-        return []
-    return [_row(led.get(partition.partition)) for partition in topic.partitions]
+    return led
+
+
+def partition_rows(topic: TopicFacts, leaders: Leaders) -> list[dict[str, Any]]:
+    """The rows of a topic's partitions. A problem with the store replaces the state `ok`."""
+    rows = []
+    for partition in topic.partitions:
+        row, leader = partition_row(topic.name, partition), leaders.get((topic.topic_id, partition.partition))
+        if leader is not None and leader.remote is not None:
+            problems = leader.remote.problems
+            row["remote_problems"] = list(map(asdict, problems))
+            if problems and row["state"] == "ok":
+                row["state"] = _STATES.get(problems[0].kind, "store-fails")
+        rows.append(row)
+    return rows
+
+
+def note_problems(rows: Sequence[dict[str, Any]]) -> None:
+    """Print the causes of the states that `partition_rows` has found."""
+    for row in rows:
+        for problem in row.get("remote_problems", ()):
+            note(f"warning: {row['topic']}-{row['partition']}: {problem['message']}")
+            if problem["hint"]:
+                note(f"  next: {problem['hint']}")
+
+
+def remote_rows(topic: TopicFacts, leaders: Leaders) -> list[dict[str, int | None]]:
+    """The fields to add to each partition's row; empty if the topic is not tiered."""
+    replicas = [leaders.get((topic.topic_id, partition.partition)) for partition in topic.partitions]
+    return list(map(_row, replicas)) if any(one is not None and one.remote is not None for one in replicas) else []
 
 
 def _row(replica: ReplicaFacts | None) -> dict[str, int | None]:

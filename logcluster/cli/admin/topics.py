@@ -12,7 +12,7 @@ from logcluster.cli.admin.moves import ThrottleOption, WaitOption, change_replic
 from logcluster.cli.admin.topic_schedules import count_scheduled
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.completion import complete_setting_names, complete_settings, complete_topics
-from logcluster.cli.connection import client_within, config_rows, move_columns, partition_row, topic_row
+from logcluster.cli.connection import client_within, config_rows, move_columns, topic_row
 from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
@@ -111,15 +111,13 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         is_led = all(partition.leader_id is not None for partition in facts.partitions)
         starts = await client.admin.list_offsets(name, "earliest") if is_led else None
         ends = await client.admin.list_offsets(name, "latest") if is_led else None
-        remotes = await topic_tiering.remote_rows(client, facts)
-    rows = []
-    for index, partition in enumerate(facts.partitions):
-        row = partition_row(name, partition)
+        leaders = await topic_tiering.ask_leaders(settings, client, [facts])
+    rows, remotes = topic_tiering.partition_rows(facts, leaders), topic_tiering.remote_rows(facts, leaders)
+    for index, row in enumerate(rows):
         row["log_start_offset"] = starts[index] if starts else None
         row["high_watermark"] = ends[index] if ends else None
         if remotes:
             row |= remotes[index]
-        rows.append(row)
     entries = config_rows(config)
     if settings.is_json:
         print_json({**topic_row(facts), "partitions": rows, "config": entries})
@@ -135,6 +133,7 @@ async def describe(settings: Settings, name: NameArgument) -> None:
     echo()
     if remotes:
         topic_tiering.print_remote(rows)
+        topic_tiering.note_problems(rows)
         echo()
     print_table(["key", "value", "is_default"], entries)
 

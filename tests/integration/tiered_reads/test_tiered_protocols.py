@@ -24,9 +24,11 @@ from support.mqtt_socket import mqtt_socket
 import logcluster
 import logcluster.sync
 from logcluster.apps.backup import create_backup, restore_backup, tiered
+from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.client.fetching import stalls
 from logcluster.client.records import Timestamp
-from logcluster.model.errors import OffsetOutOfRange, RemoteDataDamaged, RemoteStorageUnavailable
+from logcluster.core.mqtt.codec.properties import Property
+from logcluster.model.errors import LeaderNotAvailable, OffsetOutOfRange, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.node.tiering import TieredStorage
 from logcluster.objects.folder_store import FolderStore
 from logcluster.testing import InProcessCluster
@@ -272,6 +274,31 @@ def test_a_damaged_segment_is_an_error_and_not_a_gap(rig):
         assert first.offset() == 0
 
 
+@pytest.mark.long
+def test_commands_show_what_fails_in_the_store(rig):
+    def state():
+        [row] = json.loads(rig.command("partition", "ls", "ailing", "-o", "json").stdout)
+        return row["state"]
+
+    rig.fill("ailing")
+    assert state() == "ok"
+    with rig.outage():
+        for words in (
+            ("consume", "ailing", "--from"),
+            ("group", "reset", "idle", "--topic", "ailing", "--yes", "--to"),
+        ):
+            shown = rig.command(*words, "-1h", "--timeout", "6s")
+            assert shown.returncode and "RemoteStorageUnavailable" in shown.stderr, shown.stderr
+        assert state() in {"store-reads-fail", "store-writes-fail"}  # a sweep may have failed too
+        rig.write("ailing", range(COUNT, COUNT + 6))
+        eventually(lambda: state() == "store-writes-fail")
+    next(path for path in rig.objects("ailing") if value_of(0) in path.read_bytes()).unlink()
+    assert "ailing-0: offsets 0 to" in rig.command("consume", "ailing", "--from", "beginning").stderr
+    for words in (("topic", "describe", "ailing"), ("partition", "ls", "--unhealthy")):
+        shown = rig.command(*words)
+        assert "store-damaged" in shown.stdout and "ailing-0: offsets 0 to" in shown.stderr
+
+
 def new_topic(rig, before):
     [topic] = [name for name in rig.admin.list_topics() if name not in before]
     return topic
@@ -315,9 +342,14 @@ async def test_an_amqp_get_does_not_take_a_failing_store_for_an_empty_queue(rig)
         assert numbers([(await received.get()).body for _ in range(8)]) == list(range(8))
 
 
-@pytest.mark.long
-def test_mqtt_messages_flow_through_a_tiered_topic_while_the_store_is_down(rig):
+@pytest.fixture(scope="module")
+def mqtt_topic(rig):
     rig.admin.create_topic("mqtt", partitions=1, config=TIERED)
+
+
+@pytest.mark.long
+def test_mqtt_messages_flow_through_a_tiered_topic_while_the_store_is_down(rig, mqtt_topic):
+    [first_offset] = rig.admin.list_offsets("mqtt")
     with mqtt_socket(int(rig.cluster.mqtt_url.rpartition(":")[2])) as device:
         device.connect().subscribe(b"readings", 0)
 
@@ -330,7 +362,33 @@ def test_mqtt_messages_flow_through_a_tiered_topic_while_the_store_is_down(rig):
         rig.offload("mqtt")
         with rig.outage():
             echo(range(12, COUNT))
-    assert read_all(rig, "mqtt") == list(range(COUNT))
+    assert read_all(rig, "mqtt", start=first_offset) == list(range(COUNT))
+
+
+@pytest.mark.long
+def test_an_mqtt_session_gets_the_messages_that_left_the_disks_before_their_dispatch(rig, mqtt_topic, monkeypatch):
+    async def unreachable(*_):
+        raise LeaderNotAvailable("the shard cannot reach the leader")
+
+    port = int(rig.cluster.mqtt_url.rpartition(":")[2])
+    session = {"clean_start": False, "properties": {Property.SESSION_EXPIRY: 3_600}}
+    with mqtt_socket(port) as sleeper:
+        sleeper.connect("sleeper", **session).subscribe(b"orders", 1)
+        sleeper.disconnect()
+    [first_offset] = rig.admin.list_offsets("mqtt")
+    with monkeypatch.context() as patch, mqtt_socket(port) as device:
+        device.connect()
+        patch.setattr(LogReads, "read", unreachable)
+        for number in range(COUNT):
+            device.publish(b"orders", value_of(number))
+        rig.offload("mqtt")
+        assert rig.leader("mqtt").remote.local_start_offset > first_offset + 10
+        with rig.outage():
+            patch.undo()
+            eventually(lambda: "read" in [problem.kind for problem in rig.leader("mqtt").remote.problems])
+    with mqtt_socket(port) as sleeper:
+        sleeper.connect("sleeper", **session)
+        assert numbers(sleeper.message().payload for _ in range(COUNT)) == list(range(COUNT))
 
 
 @pytest.mark.long

@@ -1,12 +1,14 @@
 """What readers and operators are told when objects are missing, or the store is down."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from support.sim.tiered_cluster import play_tiered
 
 from logcluster import Timestamp
 from logcluster.broker.replication.reads import find_by_timestamp, read_batches
+from logcluster.broker.tiering import problems
 from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.runtime.disk import InlineDisk
 from logcluster.sim.tiering import store
@@ -54,9 +56,23 @@ def test_a_deposed_leader_does_not_take_an_expired_segment_for_damage(is_by_time
     play_tiered(script, brokers=3)
 
 
+def test_a_local_start_beyond_the_known_uploads_is_damage_only_if_the_controller_agrees():
+    async def script(cluster):
+        await cluster.fill()
+        replica = cluster.leader
+        committed = replica.remote
+        replica.remote = replace(committed, revision=committed.revision - 1, end_offset=3)
+        assert (await cluster.fetch(6, max_wait_ms=5_000))["t"].batches
+        assert not damage_warnings(cluster.leader_node())
+        replica.remote = replace(committed, end_offset=3)
+        assert "never uploaded" in (await fetch_error(cluster, 6)).message
+
+    play_tiered(script)
+
+
 def test_damage_names_its_partition_and_stays_known_until_it_is_repaired_or_deleted():
     async def script(cluster):
-        async def problems(topic):
+        async def known(topic):
             (replica,) = await cluster.client.admin.describe_replicas([topic])
             return [(problem.kind, problem.message[:14]) for problem in replica.remote.problems]
 
@@ -69,21 +85,21 @@ def test_damage_names_its_partition_and_stays_known_until_it_is_repaired_or_dele
         await fetch_error(cluster, 9)
         assert (await cluster.fetch(0, max_wait_ms=5_000))["t"].batches
         both = [("damaged", "offsets 3 to 5"), ("damaged", "offsets 9 to 1")]
-        assert await problems("t") == both and len(damage_warnings(cluster.leader_node())) == 2
+        assert await known("t") == both and len(damage_warnings(cluster.leader_node())) == 2
 
         await cluster.world.sleep_ms(310_000)
-        assert await problems("t") == both and not damage_warnings(cluster.leader_node())
+        assert await known("t") == both and not damage_warnings(cluster.leader_node())
         cluster.bucket.objects[paths[1]] = lost[paths[1]]
         assert (await cluster.fetch(9, max_wait_ms=5_000))["t"].batches
-        assert await problems("t") == both[:1]
+        assert await known("t") == both[:1]
         await cluster.client.admin.delete_records({("t", 0): 6})
         await cluster.world.sleep_ms(2_000)
-        assert await problems("t") == []
+        assert await known("t") == []
 
     play_tiered(script)
 
 
-def test_each_damaged_partition_has_its_own_hint():
+def test_each_damaged_partition_has_its_own_hint(monkeypatch):
     async def script(cluster):
         for topic, offset in (("t", 3), ("u", 9)):
             await cluster.fill(topic=topic)
@@ -92,6 +108,8 @@ def test_each_damaged_partition_has_its_own_hint():
         first, second = damage_warnings(cluster.leader_node())
         assert "t-0" in first.message and "u-0" not in first.message and "continue at offset 6" in first.hint
         assert "u-0" in second.message and "continue at offset 12" in second.hint
+        monkeypatch.setattr(problems, "_DAMAGED_SHOWN_MAX", 1)
+        assert "partition ls --unhealthy" in damage_warnings(cluster.leader_node())[1].hint
 
     play_tiered(script)
 
