@@ -89,6 +89,17 @@ class PartitionCopy:
         )
         self.earlier = earlier._replace(data=ChunkList(indexes, chunks, size_bytes))
 
+    async def known_damage(self) -> list[str]:
+        """Warnings of the damage that the leader knows of. A copy that reuses these records would not meet it."""
+        leader = self.leader
+        remote = (await self.tier_store.describe(leader)).remote
+        return [
+            f"{leader}: {problem.message}; the backup reuses its earlier copy, so keep this location: `logcluster "
+            f"backup restore LOCATION --topic {leader.topic}=NEW_NAME` brings the records back"
+            for problem in (() if remote is None else remote.problems)
+            if problem.kind == "damaged"
+        ]
+
     async def _has_history(self, earlier: StoredPartition) -> bool:
         """Whether no unclean election has replaced records of the earlier backup."""
         leader = self.leader
@@ -183,12 +194,7 @@ class PartitionCopy:
         if is_out_of_range or answer.HasField("diverging_epoch"):
             raise self._truncated()
         if isinstance(error, RemoteDataDamaged):
-            raise RemoteDataDamaged(
-                f"{self.leader} cannot be backed up: {error.message}",
-                hint="restore the object in the store, or back up the other topics with --topic; deleting the records "
-                "up to the end of the damage (`admin.delete_records`) gives up the older ones too",
-                **error.facts,
-            )
+            raise self._damaged(error)
         if error is not None:
             raise error
         if not data:
@@ -210,6 +216,17 @@ class PartitionCopy:
             has_gaps = has_gaps or header.base_offset > offset or header.record_count <= header.last_offset_delta
             size_bytes, offset, last_epoch = position + header.size_bytes, header.next_offset, header.leader_epoch
         return Fetched(memoryview(data)[:size_bytes], offset, last_epoch, has_gaps)
+
+    def _damaged(self, error: RemoteDataDamaged) -> RemoteDataDamaged:
+        """The broker's message starts with the partition, but its hint is for consumers."""
+        hint = (
+            "restore the object in the store; or, if an earlier backup has these records, add to its location without "
+            "--full; or back up the other topics with --topic"
+        )
+        if (next_offset := error.facts.get("next_offset")) is not None:
+            name = self.leader.topic, self.leader.partition
+            hint += f"; or give up these and all older records with `admin.delete_records({{{name}: {next_offset}}})`"
+        return RemoteDataDamaged(f"cannot back up {error.message}", hint=hint, **error.facts)
 
     def _truncated(self) -> BackupRefused:
         return BackupRefused(

@@ -205,6 +205,9 @@ class _Backup:
                 await pair[0].build_on(pair[1], archive, present)
             except BackupDamaged as error:
                 self._warnings.append(f"{pair[0].leader} was copied again, because {error.message}")
+            if pair[0].earlier is not None:
+                with suppress(LogClusterError):  # a partition without new records needs no leader
+                    self._warnings.extend(await pair[0].known_damage())
 
         pairs = (pair for topic in earlier for pair in zip(copies[topic.name], topic.partitions, strict=False))
         await for_each(pairs, build_on, count_max=LOOKUPS_MAX)

@@ -161,6 +161,35 @@ def test_a_lost_object_is_an_error_and_not_a_gap(proxy, fault):
         assert not topic.problems()
 
 
+@needs_weed
+@pytest.mark.long
+def test_a_backup_reads_the_bucket_and_restores_a_topic_whose_objects_are_lost(proxy, tmp_path):
+    def backup(*arguments):
+        result = topic.command("backup", *arguments)
+        assert result.exit_code == 0, result.output
+        return json.loads(result.stdout)
+
+    with in_s3(proxy, brokers=1) as topic:
+        for _ in range(2):
+            topic.produce()
+            topic.wait_tiered()
+            facts = backup("create", str(tmp_path))
+            assert facts["warnings"] == []
+        assert facts["written_bytes"] < 0.6 * facts["size_bytes"]
+        assert parse_metrics(topic.page("/metrics")).total("logcluster_tiering_read_bytes_total") == 0
+
+        proxy.fail((404, "NoSuchKey"), only=".segment")
+        with pytest.raises(RemoteDataDamaged):
+            topic.read()
+        assert "events-0: offsets 0 to" in backup("create", str(tmp_path))["warnings"][0]
+        proxy.heal()
+        topic.client.admin.delete_topic("events")
+        backup("restore", str(tmp_path), "--topic", "events")
+        topic.produce()
+        topic.wait_tiered()
+        assert topic.read() == topic.values
+
+
 def can_read(topic):
     try:
         return topic.read() == topic.values

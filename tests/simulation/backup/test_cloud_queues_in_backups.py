@@ -98,7 +98,8 @@ def test_a_single_cloud_queue_brings_its_dead_letter_queue_and_a_renamed_one_is_
         result = await restore_backup(
             client, folder(saved[0]), topics={"sqs.jobs": "sqs.jobs", "sqs.orders.fifo": "copy"}
         )
-        assert result.warnings == ("topic 'copy' has another name, so it is not an SQS queue",)
+        renamed, joined = result.warnings
+        assert renamed == "topic 'copy' has another name, so it is not an SQS queue" and "'sqs.orders.fifo'" in joined
         assert [queue.name for queue in await cluster.ask("queues")] == ["jobs", "z-dead"]
         assert (await client.admin.describe_config("copy"))["queue.group"].is_default
         assert (await cluster.drain("jobs"), await cluster.drain("z-dead")) == ([3], [0])

@@ -5,7 +5,7 @@ from support.sim.backups import folder, log_of, play
 from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.apps.backup import create_backup, restore_backup, tiered
-from logcluster.model.errors import InvalidConfig, RemoteStorageUnavailable
+from logcluster.model.errors import InvalidConfig, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.sim.tiering.store import StoreClient
 
 
@@ -39,6 +39,28 @@ def test_tiered_records_that_an_unclean_election_replaced_are_not_reused(tmp_pat
 
     play_tiered(source, brokers=3)
     assert play(restore) == [b"both", *values(12)]
+
+
+def test_backups_say_what_to_do_about_a_lost_segment(tmp_path, monkeypatch):
+    async def script(cluster):
+        monkeypatch.setattr(tiered, "open_object_store", lambda *_, **__: StoreClient(cluster.bucket, 99))
+        client = cluster.client
+        await cluster.fill(12)
+        assert (await create_backup(client, folder(tmp_path))).warnings == ()
+        del cluster.bucket.objects[cluster.segment_at(3)]
+        with pytest.raises(RemoteDataDamaged, match=r"^cannot back up t-0: offsets 3 to 5 ") as raised:
+            await create_backup(client, folder(tmp_path), full=True)
+        assert "without --full" in raised.value.hint and "delete_records({('t', 0): 6})" in raised.value.hint
+
+        (warning,) = (await create_backup(client, folder(tmp_path))).warnings
+        assert warning.startswith("t-0: offsets 3 to 5 ") and "--topic t=NEW_NAME" in warning
+        await restore_backup(client, folder(tmp_path), topics={"t": "copy"})
+        assert [record[3] for record in (await log_of(client, "copy"))[2]] == values(12)
+
+        await client.admin.delete_records({("t", 0): 6})
+        await create_backup(client, folder(tmp_path), full=True)
+
+    play_tiered(script)
 
 
 def test_a_consumer_logs_a_store_that_times_out_although_empty_responses_come_in_between(caplog):

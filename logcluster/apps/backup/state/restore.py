@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.importer import TIMEOUT_MS, Importer
@@ -19,6 +19,7 @@ from logcluster.client.schedules.recurring import RecurringCalls
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
+from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import StateRecord
 from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.schedules.records import (
@@ -41,6 +42,16 @@ from logcluster.wire.transaction_records import TransactionRecordCodec
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
+
+_GROUPS_SHOWN_MAX: Final = 10
+_OFFSETS_JOINED: Final = (
+    "the new topic {topic!r} has the committed offsets of these consumer groups, and counts in their lag: {groups}; "
+    "`admin.groups.delete_offsets` removes them, and so does deleting the topic"
+)
+_QUEUES_JOINED: Final = (
+    "the new topic {topic!r} has joined these queue groups, and its unfinished records count in their backlog: "
+    "{groups}; `logcluster queue delete GROUP --topic {topic}` removes it from a group, and keeps the records"
+)
 
 
 class StateRestore:
@@ -77,6 +88,7 @@ class StateRestore:
         self._standby_source = standby_source
         self._surveys: dict[tuple[str, int], PartitionSurvey] = {}
         self._partitions: dict[tuple[str, int], PartitionRestore] = {}
+        self._new_names = {name for source, name in (topics or {}).items() if name != source}
 
     @classmethod
     async def open(
@@ -214,28 +226,43 @@ class StateRestore:
     async def _import_offsets(self, translation: Translation) -> int:
         importer, codec = self._importer(GROUP_TOPIC), GroupRecordCodec()
         count, group, partitions = 0, "", set[TopicIdPartition]()
+        joined: dict[str, set[str]] = {}
         async for record in read_records(self._read_section, sections.OFFSETS, codec):
             if (offset := translation.offset(record)) is not None:
                 if offset.group != group:
                     group, partitions = offset.group, set()
                 count += offset.partition not in partitions
                 partitions.add(offset.partition)
+                joined.setdefault(translation.topic_name(offset.partition.topic_id), set()).add(group)
                 await importer.add(group, [_pair(codec, offset)])
         await importer.flush()
+        self._warn_of_joined(joined, _OFFSETS_JOINED)
         return count
 
     async def _import_queues(self, translation: Translation) -> int:
         importer, codec = self._importer(QUEUE_TOPIC), QueueRecordCodec()
         count, progress = 0, (b"", b"")
+        joined: dict[str, set[str]] = {}
         async for record in read_records(self._read_section, sections.QUEUES, codec):
             translated = translation.queue(record)
             if isinstance(translated, StateRecord):
                 count, progress = count + 1, _pair(codec, translated)
+                group, topic_id, _ = queue_of(translated.queue)
+                joined.setdefault(translation.topic_name(topic_id), set()).add(group)
                 await importer.add(translated.queue, [progress])
             elif translated is not None:
                 await importer.add(translated.queue, [_pair(codec, translated)], header=progress)
         await importer.flush()
+        self._warn_of_joined(joined, _QUEUES_JOINED)
         return count
+
+    def _warn_of_joined(self, joined: Mapping[str, set[str]], text: str) -> None:
+        """The groups may be in use for the original topic, and their owners may not expect a second one."""
+        for topic in sorted(self._new_names & joined.keys()):
+            groups = sorted(joined[topic])
+            more = f" and {len(groups) - _GROUPS_SHOWN_MAX} more" if len(groups) > _GROUPS_SHOWN_MAX else ""
+            shown = ", ".join(map(repr, groups[:_GROUPS_SHOWN_MAX])) + more
+            self.warnings.append(text.format(topic=topic, groups=shown))
 
     async def _import_schedules(self, translation: Translation) -> int:
         importer, codec, count = self._importer(SCHEDULE_TOPIC), ScheduleRecordCodec(), 0

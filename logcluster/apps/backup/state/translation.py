@@ -26,7 +26,7 @@ from logcluster.core.coordinators.schedules.records import (
 )
 from logcluster.core.queues.lease_runs import runs_below
 from logcluster.model.finished_offsets import FinishedOffsets
-from logcluster.model.ids import TopicIdPartition
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey, QueueProgress
 
 
@@ -67,9 +67,14 @@ class Translation:
     def __init__(self, outcomes: Outcomes, partitions: Mapping[TopicIdPartition, RestoredPartition]) -> None:
         self._outcomes = outcomes
         self._partitions = partitions
+        self._topic_names = {one.partition.topic_id: one.topic for one in partitions.values()}
         self._entity = ""
         self._sent: Collection[int | bytes] = ()
         """The offsets of the dead letters, or the keys of the scheduled records, that `_entity` has delivered."""
+
+    def topic_name(self, topic_id: TopicId) -> str:
+        """The name of a restored topic, by its new ID."""
+        return self._topic_names[topic_id]
 
     def offset(self, record: OffsetRecord | PendingOffsetRecord) -> OffsetRecord | None:
         """A group's pending offsets follow its committed ones, and therefore replace them."""
