@@ -322,7 +322,11 @@ class NodeProcesses:
             if node_id not in ready:
                 reasons = ", ".join(last[node_id].reasons) or "no response on its HTTP port"
                 parts.append(f"broker {node_id}: {reasons} (log: {self.plans[node_id].log_path})")
-        return RequestTimedOut(f"not ready after {timeout_ms / 1000:g} s\n" + "\n".join(parts))
+        return RequestTimedOut(
+            f"not ready after {timeout_ms / 1000:g} s\n" + "\n".join(parts),
+            hint="see the logs of these brokers; on a busy machine, allow more time (--timeout)",
+            waiting_for="brokers",
+        )
 
     async def _wait_gone(self, node_ids: list[int], *, timeout_ms: int) -> list[int]:
         """Wait until the processes have exited. Returns those that are still running at the timeout."""

@@ -115,5 +115,6 @@ async def test_up_leaves_nodes_running_that_only_wait_to_become_voters(cluster, 
     shown = capsys.readouterr().err
     for command in ("add 0", "replace 1"):
         assert f"{cluster.bootstrap_servers} logcluster cluster quorum {command} --wait" in shown
-    with pytest.raises(RequestTimedOut):
+    with pytest.raises(RequestTimedOut) as raised:
         await cluster.processes.wait_ready(timeout_ms=1)
+    assert "waiting_for" in raised.value.facts and "cluster health" not in raised.value.hint, "no request is in doubt"
