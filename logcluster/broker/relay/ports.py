@@ -138,3 +138,6 @@ class Relay(Consuming, Publishing, Protocol):
 
     def find_reply_queue(self, virtual_host: str, name: str) -> NamedQueue | None:
         """Return what `publish` and `count` need to reach a reply queue, or None if the name is not of that form."""
+
+    def check_may_drop(self) -> None:
+        """Raise `TopicReadOnly` on a standby, where a message may have no queue only for lack of the definitions."""

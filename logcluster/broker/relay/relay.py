@@ -17,9 +17,11 @@ from logcluster.broker.relay.dead_letters import DeadLetterRouter, MakeLetter
 from logcluster.broker.relay.light_queues import LightQueues, light_key, not_found
 from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Consuming, Fetcher, Receiver
 from logcluster.broker.relay.publishing import Publisher, resolved
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.named_queues import amqp_standby_source
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.relay.reply_names import is_reply_queue, reply_name, reply_queue
-from logcluster.model.errors import LogClusterError, QueueFull, QueueLocked, QueueNotFound
+from logcluster.model.errors import LogClusterError, QueueFull, QueueLocked, QueueNotFound, TopicReadOnly
 from logcluster.model.limits import REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.model.routing.messages import Message
@@ -68,6 +70,8 @@ class BrokerRelay:
         self._metadata = environment.metadata
         self._entropy = environment.entropy
         self._stored: Confirmation | None = None
+        self._checked_image: MetadataImage | None = None
+        self._standby_source = ""
         self.dead_letters = DeadLetterRouter(
             catalog,
             publish=self.publish,
@@ -189,6 +193,16 @@ class BrokerRelay:
     def find_reply_queue(self, virtual_host: str, name: str) -> NamedQueue | None:
         """See `Relay.find_reply_queue`."""
         return reply_queue(virtual_host, name)
+
+    def check_may_drop(self) -> None:
+        """See `Relay.check_may_drop`."""
+        if (image := self._metadata.image) is not self._checked_image:
+            self._checked_image, self._standby_source = image, amqp_standby_source(image)
+        if self._standby_source:
+            raise TopicReadOnly(
+                f"the message has no queue here, because this is a standby of cluster {self._standby_source}; "
+                "publish to the primary"
+            )
 
     def _is_here(self, queue: NamedQueue) -> bool:
         return queue.owner is not None and queue.owner.broker_id == self._broker_id

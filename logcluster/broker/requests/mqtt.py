@@ -17,6 +17,7 @@ from logcluster.broker.relay.publishing import Publisher
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
+from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.core.mqtt.forwarding import message_size_bytes
 from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Publication, entry_topic, record_headers
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
@@ -150,6 +151,10 @@ class MqttSession:
         if requests.quotas.is_on:
             self._count(publication)
         if publication.qos == 2:
+            try:  # the session would keep the message, and the client would wait for as long as the topic is read-only
+                check_writable(requests.environment.metadata.image.topic_by_name(target.topic))
+            except LogClusterError as error:
+                raise mqtt_error(error) from error
             message = requests.log_message(target, publication, self._client_id)
             return self._attachment.publish(packet_id, message, message_size_bytes(message))
         publisher = requests.publisher

@@ -277,7 +277,7 @@ class RoutingSession:
         """Authorize a publication and return its queues.
 
         It requires the write permission on the exchange, or on each queue if that is the default exchange. A reply
-        address cannot be guessed, so it requires none.
+        address cannot be guessed, so it requires none. A standby refuses a publication without queues.
         """
         view = self._catalog.view
         if exchange != DEFAULT_EXCHANGE:
@@ -287,7 +287,7 @@ class RoutingSession:
                 raise ReservedName(
                     f"cannot publish to internal exchange '{exchange}' in vhost '{self.virtual_host}'", hint=""
                 )
-            return view.route(found, routing_keys, headers)
+            return view.route(found, routing_keys, headers) or self._unroutable()
         queues = []
         for key in routing_keys if len(routing_keys) == 1 else dict.fromkeys(routing_keys):
             if key.startswith(_REPLY_PREFIX):
@@ -297,7 +297,11 @@ class RoutingSession:
                 queue = view.queue(self.virtual_host, key)
             if queue is not None:
                 queues.append(queue)
-        return queues
+        return queues or self._unroutable()
+
+    def _unroutable(self) -> Sequence[NamedQueue]:
+        self._relay.check_may_drop()
+        return ()
 
     def publish(self, queue: NamedQueue, message: Message) -> Confirmation:
         """Append a message to a queue that `route` returned. An exhausted storage quota is the confirmation's error."""

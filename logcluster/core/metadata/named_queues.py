@@ -37,6 +37,15 @@ def is_cloud_queue(image: MetadataImage, name: str) -> bool:
     return name.startswith(TOPIC_PREFIX) and is_named_queue(image, name)
 
 
+def amqp_standby_source(image: MetadataImage) -> str:
+    """Return the ID of the cluster that AMQP publishers should use instead of this one; empty if there is none.
+
+    A cluster whose AMQP queues are all its own serves them, even while it follows other topics.
+    """
+    queues = [topic for topic in image.topics.values() if topic.name.startswith(RESOURCE_PREFIXES)]
+    return max(map(standby_source_of, queues or image.topics.values()), default="")
+
+
 def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:
     """Return a group's queue policy. In a cloud queue, a record without a priority ranks with the default of MNS."""
     policy = queue_policy(image.group_config(group))

@@ -15,7 +15,7 @@ from logcluster.client.connections import call
 from logcluster.core.cloud.mns.errors import from_broker
 from logcluster.core.cloud.sqs.errors import sqs_error
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.reasons import Reason, mqtt_error
+from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.model import errors
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
@@ -130,6 +130,16 @@ def test_mqtt_refuses_messages_on_a_standby_and_each_promotion_replaces_its_stat
             assert all(cluster.component(one).host.keeper is None for one in cluster.nodes)
             await promote(world, client, "mqtt")
             await cluster.wait(lambda: any(cluster.component(one).host.keeper for one in cluster.nodes))
+
+    run(MqttCluster(), script)
+
+
+def test_mqtt_refuses_an_exactly_once_message_on_a_standby_instead_of_keeping_it():
+    async def script(cluster, world, client):
+        device = await cluster.connect("device")
+        await demote(world, client, "mqtt")
+        with pytest.raises(MqttError, match="belongs to a standby"):
+            await device.publish("state", b"off", qos=2)
 
     run(MqttCluster(), script)
 
