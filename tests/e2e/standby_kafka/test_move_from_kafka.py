@@ -246,7 +246,8 @@ def test_kafka_transactions_that_raise_the_epoch_are_copied_with_their_offsets(k
 
 
 def test_a_recreated_kafka_topic_is_copied_again(kafka, target):
-    follow = ("follow", "--source", f"kafka://{kafka.bootstrap}", "--topics", "again", "--once")
+    follow = ("follow", "--source", f"kafka://{kafka.bootstrap}", "--topics", "again,stays", "--once")
+    create_topic(kafka.bootstrap, "stays")
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
     for values in ([b"old"], [b"new", b"longer"]):
         create_topic(kafka.bootstrap, "again")

@@ -158,15 +158,16 @@ async def test_a_kafka_topic_counts_as_deleted_only_if_the_brokers_say_so(kafka,
     with pytest.raises(error, match="orders"):
         await source.confirm_deleted({"orders": b"id"}, are_all=True)
     kafka.named_topics = [topic(code=3)]
-    await source.confirm_deleted({"orders": b"id"}, are_all=True)
+    await source.confirm_deleted({"orders": b"id"}, are_all=False)
     found, _ = await cut(source)
     assert found.topics == () and "no topic to follow" in found.warnings[0]
 
 
-async def test_a_kafka_cluster_that_has_lost_all_its_topics_is_not_believed(kafka, source):
-    kafka.topics, kafka.named_topics = [], [topic(code=3)]
+@pytest.mark.parametrize("topics", [{"orders": b"1"}, {"orders": b"1", "payments": b"2"}], ids=["one", "two"])
+@pytest.mark.parametrize("listed", [[], [topic()]], ids=["empty", "recreated"])
+async def test_a_kafka_cluster_that_has_lost_all_its_topics_is_not_believed(kafka, source, topics, listed):
+    kafka.topics, kafka.named_topics = listed, [topic(code=3)]
     await cut(source)
-    topics = {"orders": b"1", "payments": b"2"}
     await source.confirm_deleted(topics, are_all=False)
     with pytest.raises(StandbyRefused, match="may have lost its data"):
         await source.confirm_deleted(topics, are_all=True)

@@ -59,7 +59,7 @@ class KafkaSource:
         """Every broker must deny that the topics exist. Kafka records no deletions, so losing all is suspect."""
         if absent := [name for name in topics if name not in self._cluster.topics]:
             await self._cluster.confirm_deleted(absent)
-        if are_all and len(topics) > 1:
+        if are_all:
             raise vanished(list(topics))
 
     def leader_id(self, partition: SourcePartition) -> int | None:
