@@ -65,16 +65,20 @@ def partition_rows(topic: TopicFacts, leaders: Leaders) -> list[dict[str, Any]]:
             problems = leader.remote.problems
             row["remote_problems"] = list(map(asdict, problems))
             if problems and row["state"] == "ok":
-                row["state"] = _STATES.get(problems[0].kind, "store-fails")
+                row["state"] = _state(problems[0].kind)
         rows.append(row)
     return rows
+
+
+def _state(kind: str) -> str:
+    return _STATES.get(kind, "store-fails")  # a newer broker may know more kinds
 
 
 def note_problems(rows: Sequence[dict[str, Any]]) -> None:
     """Print the causes of the states that `partition_rows` has found."""
     for row in rows:
         for problem in row.get("remote_problems", ()):
-            note(f"warning: {row['topic']}-{row['partition']}: {problem['message']}")
+            note(f"warning: {row['topic']}-{row['partition']}: {problem['message']} ({_state(problem['kind'])})")
             if problem["hint"]:
                 note(f"  next: {problem['hint']}")
 

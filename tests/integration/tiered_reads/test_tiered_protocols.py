@@ -283,11 +283,8 @@ def test_commands_show_what_fails_in_the_store(rig):
     rig.fill("ailing")
     assert state() == "ok"
     with rig.outage():
-        for words in (
-            ("consume", "ailing", "--from"),
-            ("group", "reset", "idle", "--topic", "ailing", "--yes", "--to"),
-        ):
-            shown = rig.command(*words, "-1h", "--timeout", "6s")
+        for line in ("consume ailing --from", "group reset idle --topic ailing --yes --to"):
+            shown = rig.command(*line.split(), "-1h", "--timeout", "6s")
             assert shown.returncode and "RemoteStorageUnavailable" in shown.stderr, shown.stderr
         assert state() in {"store-reads-fail", "store-writes-fail"}  # a sweep may have failed too
         rig.write("ailing", range(COUNT, COUNT + 6))
