@@ -212,3 +212,6 @@ invariant(
     "a batch of a coordinator fits the default message size of its topic",
 )
 invariant(INDEX_INTERVAL_BYTES < SEGMENT_SIZE_BYTES_MIN, "a segment holds more than one index interval")
+
+CUT_OWNER_SIZE_BYTES: Final = 8
+"""Cuts whose IDs agree in this many leading bytes have one owner, whose newer cut replaces the older."""

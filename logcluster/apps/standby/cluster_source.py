@@ -13,17 +13,21 @@ from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
 from logcluster.apps.backup.state.definitions import save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
-from logcluster.apps.standby.source import Fetched, SourceCut, SourcePartition, Wanted
+from logcluster.apps.standby.journal import read_head, read_removals
+from logcluster.apps.standby.source import EXCLUDE_HINT, Fetched, SourceCut, SourcePartition, Wanted
 from logcluster.apps.standby.topics import alter_topic
 from logcluster.apps.standby.tracks import vanished
+from logcluster.apps.standby.values import FollowOptions
 from logcluster.client.client import Client
 from logcluster.client.connections import call
+from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import (
     LogClusterError,
     NotReady,
     OffsetOutOfRange,
     StandbyRefused,
+    TopicAuthorizationFailed,
     UnknownTopicOrPartition,
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
@@ -39,6 +43,7 @@ CUT_TIMEOUT_MS: Final = 3_000
 TRANSACTION_GRACE_MS: Final = 5_000
 """How long the transactions that are open in frozen topics may take to end, before they are aborted."""
 POLL_MS: Final = 100
+_NO_CUT_HINT: Final = f"run `logcluster doctor` against the source; {EXCLUDE_HINT}"
 
 
 class ClusterSource:
@@ -46,9 +51,13 @@ class ClusterSource:
 
     Args:
         client: An open client of that cluster.
+        options: What is followed. The other topics then need no leader.
+        standby_id: The ID of the standby. A cut that its last follower has abandoned is then not waited for.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, options: FollowOptions | None = None, *, standby_id: str = "") -> None:
+        self._selects = options.selects if options is not None and (options.topics or options.exclude) else None
+        self._standby_id = standby_id
         self._client = client
         self._context = client._open()
 
@@ -60,10 +69,12 @@ class ClusterSource:
         """Take the cut of a backup. Compaction is postponed only while the state is read."""
         context, warnings = self._context, list[str]()
         try:
-            async with take_cut(self._client, write_section, timeout_ms=CUT_TIMEOUT_MS) as cut:
+            async with take_cut(
+                self._client, write_section, selects=self._selects, owner=self._standby_id, timeout_ms=CUT_TIMEOUT_MS
+            ) as cut:
                 pass
         except NotReady as error:
-            raise NotReady(error.message, hint="run `logcluster doctor` against the source") from error
+            raise NotReady(error.message, hint=_NO_CUT_HINT) from error
         topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
         await save_definitions(self._client.admin.routing, write_section, topic_ids, warnings, is_whole_cluster=True)
         await save_cloud_queues(context, write_section, topic_ids)
@@ -97,6 +108,14 @@ class ClusterSource:
                 unconfirmed = {name: topic_id for name, topic_id in unconfirmed.items() if topic_id not in deleted}
         if unconfirmed:
             raise vanished(list(unconfirmed))
+
+    async def copied_from(self, cluster_id: str) -> Sequence[MetadataRecord]:
+        """Read the journal that this cluster has from before its promotion."""
+        with suppress(TopicAuthorizationFailed):
+            head = await read_head(self._client)
+            if head is not None and head.source_id == cluster_id and not head.is_following:
+                return await read_removals(self._client, head)
+        return ()
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """See `Source.leader_id`."""

@@ -13,13 +13,14 @@ from logcluster.apps.backup.state.translation import RestoredPartition
 from logcluster.apps.standby.head import Blob, Head, Seal, blob_of
 from logcluster.apps.standby.journal import Journal
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
-from logcluster.apps.standby.mirror import MetadataMirror, OffsetMirror, check_has_users
+from logcluster.apps.standby.mirror import MetadataMirror, OffsetMirror, check_has_users, read_offsets
 from logcluster.apps.standby.source import Source, SourceCut, SourcePartition
 from logcluster.apps.standby.stream import Flow, Stream
 from logcluster.apps.standby.topics import TopicMirror
 from logcluster.apps.standby.tracks import Track, diverged
 from logcluster.apps.standby.values import TopicStatus, matches
 from logcluster.client.client import Client
+from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import LogClusterError, StandbyRefused
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -94,7 +95,7 @@ class Copier:
         self._requests = append_window()
         self._stream = Stream(source, self._context.clock, self._requests, journal.writer())
         self._topics = TopicMirror(client, journal, recopy)
-        self._metadata = MetadataMirror(self._context, journal)
+        self._metadata = MetadataMirror(client, journal)
         self._offsets: OffsetMirror | None = None
         self._source_warnings: tuple[str, ...] = ()
 
@@ -141,7 +142,7 @@ class Copier:
         await self._open([partition for partition in marks if partition not in stream.flows], cut.is_consistent)
         self._aim(topics, marks, ends, time_ms)
         if is_whole_cluster and topics:
-            await self._metadata.run(state.read)
+            await self._metadata.run(state.read, await self._returned())
         if (error := await stream.reach_marks()) is not None:
             raise SourceFailed(error)
         await self._seal(topics, state, time_ms)
@@ -166,6 +167,13 @@ class Copier:
         unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
         self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
         return cut
+
+    async def _returned(self) -> Sequence[MetadataRecord]:
+        """On the way back, this cluster's rights and settings are the source's, and go when it deletes them."""
+        try:
+            return await self._source.copied_from(self._client.cluster_id or "") if self._metadata.is_new else ()
+        except LogClusterError as error:
+            raise SourceFailed(error) from error
 
     async def _confirm_deletions(self, cut: SourceCut) -> None:
         """A source that has lost its disks returns with the same cluster ID, and without its topics."""
@@ -241,7 +249,9 @@ class Copier:
                 await self._offsets.assume(sealed_sections(journal, earlier), sealed_partitions(journal.head, earlier))
         marks = {journal.head.links[topic.name].standby_id: topic.partitions for topic in topics}
         seal = Seal(time_ms, marks, state.blobs, blob_of(stream.staged.offsets))
-        warnings = (*self._source_warnings, *self._topics.warnings.values(), *self._metadata.warnings)
+        partitions = sealed_partitions(journal.head, seal)
+        offsets, lowered = await read_offsets(state.read, partitions)
+        warnings = (*self._metadata.warnings, *lowered, *self._source_warnings, *self._topics.warnings.values())
         await journal.write(
             seal=seal,
             owned=await self._metadata.store_owned(),
@@ -254,7 +264,7 @@ class Copier:
         await stream.reach_logs()
         for flow in stream.flows.values():
             flow.track.on_applied()
-        await self._offsets.run(state.read, sealed_partitions(journal.head, seal))
+        await self._offsets.run(offsets, partitions)
         await journal.trim()
 
 

@@ -93,7 +93,8 @@ async def follow(
                 "now, add `--once --recopy '*'`, which deletes the records that only this cluster has",
             )
         if head is None or head.stage == "promoted":
-            return Head(source_id=source_id, options=chosen)
+            owned = head.owned if head is not None and head.source_id == source_id else ()
+            return Head(source_id=source_id, options=chosen, owned=owned)
         return replace(head, source_id=source_id, stage="following", options=chosen, problem=None)
 
     async with claim_journal(client, start) as journal:

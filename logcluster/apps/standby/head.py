@@ -54,7 +54,8 @@ class Head:
     Attributes:
         links: by topic name.
         dropped: the names and IDs of the standby's topics that are to be deleted.
-        owned: the rights and settings that were copied, as the metadata records that would remove them.
+        owned: the rights and settings that were copied, as the metadata records that would remove them. It outlasts
+            a promotion, so that the old primary can learn what was deleted since.
         is_stopped: whoever wrote this head has ended.
     """
 

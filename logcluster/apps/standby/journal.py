@@ -8,18 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from logcluster.apps.backup.state.sections import read_metadata
 from logcluster.apps.standby.head import Blob, Head, blob_of, decode_head, encode_head
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.client import Client
 from logcluster.client.fetching.stored_batches import FetchedBatches
 from logcluster.client.producer import Producer
+from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError, NotReady, OffsetOutOfRange, ProducerFenced, StandbyFenced
 from logcluster.model.header_names import CUT_TIME_HEADER
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
@@ -82,6 +84,26 @@ async def read_head(client: Client, *, is_claimed: bool = False) -> Head | None:
     return head
 
 
+async def read_removals(client: Client, head: Head) -> Sequence[MetadataRecord]:
+    """Return the records that would remove the rights and settings that this cluster has copied."""
+    return (await read_metadata(lambda _name: _read_blob(client, head.owned), "owned"))[1]
+
+
+async def _read_blob(client: Client, blob: Blob) -> AsyncIterator[bytes]:
+    reader, values = client.reader(STANDBY_JOURNAL_TOPIC), dict[int, bytes]()
+
+    async def load(offset: int, _left_ms: int) -> None:
+        found = await reader.fetch({BLOBS: offset}, partition_size_bytes_max=READ_SIZE_BYTES)
+        values.clear()
+        for batch in _fetched(found.get(BLOBS)).batches():
+            values.update(enumerate((value or b"" for value in batch.columns().values), batch.first_offset))
+
+    for offset in _offsets_of(blob):
+        if offset not in values:
+            await AdminCalls(client._open()).retry(partial(load, offset))
+        yield values[offset]
+
+
 def _fetched(result: FetchedBatches | LogClusterError | None) -> FetchedBatches:
     if isinstance(result, LogClusterError):
         raise result
@@ -130,7 +152,6 @@ class Journal:
         self._context = client._open()
         self._heads = heads
         self._blobs = blobs
-        self._reader = client.reader(STANDBY_JOURNAL_TOPIC)
         self._lock = asyncio.Lock()
         self._head_count = 0
         self._trimmed_offset = 0
@@ -186,20 +207,9 @@ class Journal:
         self._written_bytes += len(chunk)
         return (await self._blobs.send(STANDBY_JOURNAL_TOPIC, chunk, partition=BLOBS)).offset
 
-    async def read(self, blob: Blob) -> AsyncIterator[bytes]:
+    def read(self, blob: Blob) -> AsyncIterator[bytes]:
         """Yield the bytes of a blob."""
-        values: dict[int, bytes] = {}
-        for offset in _offsets_of(blob):
-            if offset not in values:
-                values = await AdminCalls(self._context).retry(partial(self._values_from, offset))
-            yield values[offset]
-
-    async def _values_from(self, offset: int, _left_ms: int) -> dict[int, bytes]:
-        found = await self._reader.fetch({BLOBS: offset}, partition_size_bytes_max=READ_SIZE_BYTES)
-        values: dict[int, bytes] = {}
-        for batch in _fetched(found.get(BLOBS)).batches():
-            values.update(enumerate((value or b"" for value in batch.columns().values), batch.first_offset))
-        return values
+        return _read_blob(self._client, blob)
 
     async def trim(self) -> None:
         """Delete the blobs that are older than all those of the head. No blob may be in progress."""

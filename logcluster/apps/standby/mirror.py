@@ -14,7 +14,7 @@ from logcluster.apps.backup.state.sections import ReadSection, encode_pairs, rea
 from logcluster.apps.backup.state.settings import SettingsRestore
 from logcluster.apps.backup.state.translation import RestoredPartition, Translation
 from logcluster.apps.standby.head import Blob
-from logcluster.apps.standby.journal import Journal
+from logcluster.apps.standby.journal import Journal, read_removals
 from logcluster.client.client import Client
 from logcluster.client.context import Context
 from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
@@ -37,6 +37,10 @@ from logcluster.wire.group_records import GroupRecordCodec
 from logcluster.wire.records import encode_batch
 
 RETRY_MS: Final = 10_000
+NAMES_SHOWN_MAX: Final = 20
+
+Offsets = dict[tuple[str, TopicIdPartition], OffsetRecord]
+"""By group and partition."""
 
 
 def removal_of(record: MetadataRecord) -> MetadataRecord:
@@ -74,41 +78,76 @@ async def check_has_users(client: Client, read_section: ReadSection) -> None:
 class MetadataMirror:
     """Copies users, ACLs, quotas, blocked certificates, and the settings of groups and of the cluster.
 
-    It removes only what it has copied. The journal lists that before it is written.
-
-    Attributes:
-        warnings: what could not be copied. That does not hold up the records.
+    It removes only what it has copied, or what the source once copied from this cluster. The journal lists that before
+    it is written.
     """
 
-    def __init__(self, context: Context, journal: Journal) -> None:
-        self.warnings: list[str] = []
-        self._context = context
+    def __init__(self, client: Client, journal: Journal) -> None:
+        self._client = client
+        self._context = client._open()
         self._journal = journal
         self._copied: dict[MetadataRecord, MetadataRecord | None] | None = None
         self._retry_ms = 0
+        self._operator = RemoveUserRecord(name="")
+        """The key of the follower's own user, which the controller never changes."""
+        self._is_operator_different = False
+        self._own_users: list[str] = []
+        self._users_expire_ms = 0
+        self._failures: list[str] = []
 
-    async def run(self, read_section: ReadSection) -> None:
-        """Apply the changes since the last call."""
-        journal = self._journal
+    @property
+    def warnings(self) -> list[str]:
+        """What differs from the source. That does not hold up the records."""
+        found = list(self._failures)
+        if self._is_operator_different:
+            found.append(f"user {self._operator.name!r} runs the follower, so it is not changed")
+        if self._own_users:
+            found.append(f"this cluster keeps users that the source does not have: {_listed(self._own_users)}")
+        return found
+
+    @property
+    def is_new(self) -> bool:
+        """Whether `run` has not been called, and no earlier follower has copied rights or settings."""
+        head = self._journal.head
+        return self._copied is None and (head.seal is None or not head.owned)
+
+    async def run(self, read_section: ReadSection, returned: Sequence[MetadataRecord]) -> None:
+        """Apply the changes since the last call.
+
+        Args:
+            returned: if `is_new`, what the source has copied from this cluster; see `Source.copied_from`.
+        """
         if self._copied is None:
-            _, owned = await read_metadata(lambda _name: journal.read(journal.head.owned), "owned")
-            self._copied = dict.fromkeys(owned)
+            self._operator = RemoveUserRecord(name=(await self._client.admin.who_am_i()).principal)
+            self._copied = dict.fromkeys([*await read_removals(self._client, self._journal.head), *returned])
         records = [
             record
             for name in (sections.SETTINGS, sections.RIGHTS)
             for record in (await read_metadata(read_section, name))[1]
         ]
         wanted = {removal_of(record): record for record in records}
-        changes = changes_between(self._copied, wanted)
-        if not changes or self._context.clock.monotonic_ms() < self._retry_ms:
-            return
-        self._copied |= dict.fromkeys(map(removal_of, changes))
-        await journal.write(owned=await self.store_owned())
-        self.warnings = []
+        # The removal of the follower's user stays pending, for a follower with another one.
+        changes = [change for change in changes_between(self._copied, wanted) if change != self._operator]
+        now_ms = self._context.clock.monotonic_ms()
+        is_due = bool(changes) and now_ms >= self._retry_ms
+        if is_due:
+            self._copied |= dict.fromkeys(map(removal_of, changes))
+            await self._change(changes, wanted)
+        if is_due or now_ms >= self._users_expire_ms:
+            self._users_expire_ms = now_ms + RETRY_MS
+            names = [user.name for user in await self._client.admin.users() if user.name != self._operator.name]
+            self._own_users = [name for name in names if RemoveUserRecord(name=name) not in wanted]
+        if self._operator in self._copied and self._operator not in wanted:
+            self._copied[self._operator], self._is_operator_different = None, True
+
+    async def _change(self, changes: Sequence[MetadataRecord], wanted: Mapping[MetadataRecord, MetadataRecord]) -> None:
+        await self._journal.write(owned=await self.store_owned())
+        self._failures = []
         rights = [record for record in changes if isinstance(record, RightsRecord)]
-        restore = RightsRestore(self._context, rights, journal.head.source_id)
+        restore = RightsRestore(self._context, rights, self._journal.head.source_id)
         await self._apply("users, ACLs and quotas", restore, rights, wanted)
-        self.warnings += [f"user {name!r} runs the follower, so it is not changed" for name in restore.kept_users]
+        if self._operator in map(removal_of, rights):
+            self._is_operator_different = bool(restore.kept_users)
         settings = [record for record in changes if not isinstance(record, RightsRecord)]
         await self._apply(
             "settings of groups and of the cluster", SettingsRestore(self._context, settings), settings, wanted
@@ -125,7 +164,7 @@ class MetadataMirror:
         try:
             await restore.run()
         except LogClusterError as error:
-            self.warnings.append(f"the {what} are not up to date: {error.message}")
+            self._failures.append(f"the {what} are not up to date: {error.message}")
             self._retry_ms = self._context.clock.monotonic_ms() + RETRY_MS
             return
         for removal in map(removal_of, changes):
@@ -139,6 +178,11 @@ class MetadataMirror:
         if self._copied is None:
             return self._journal.head.owned
         return await self._journal.store(_parts(self._copied))
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_SHOWN_MAX
+    return ", ".join(map(repr, names[:NAMES_SHOWN_MAX])) + (f" and {more} more" if more > 0 else "")
 
 
 async def _parts(records: Collection[MetadataRecord]) -> AsyncIterator[bytes]:
@@ -156,11 +200,10 @@ class OffsetMirror:
 
     async def assume(self, read_section: ReadSection, partitions: Mapping[TopicIdPartition, RestoredPartition]) -> None:
         """Note the offsets that an earlier follower may have copied, so that their deletion is copied too."""
-        self._copied = dict.fromkeys(await _offsets(read_section, partitions))
+        self._copied = dict.fromkeys((await read_offsets(read_section, partitions))[0])
 
-    async def run(self, read_section: ReadSection, partitions: Mapping[TopicIdPartition, RestoredPartition]) -> None:
+    async def run(self, wanted: Offsets, partitions: Mapping[TopicIdPartition, RestoredPartition]) -> None:
         """Apply the changes since the last call. The logs must hold the records below the offsets."""
-        wanted = await _offsets(read_section, partitions)
         followed = {restored.partition for restored in partitions.values()}
         changes = [record for key, record in wanted.items() if self._copied.get(key) != record]
         changes += [
@@ -176,12 +219,22 @@ class OffsetMirror:
         self._copied = dict(wanted)
 
 
-async def _offsets(
+async def read_offsets(
     read_section: ReadSection, partitions: Mapping[TopicIdPartition, RestoredPartition]
-) -> dict[tuple[str, TopicIdPartition], OffsetRecord]:
+) -> tuple[Offsets, list[str]]:
+    """Return the committed offsets of a cut as the standby stores them, and a warning if any had to be lowered."""
     translation = Translation(Outcomes({}, cut_time_ms=0), partitions)
-    return {
-        (offset.group, offset.partition): offset
-        async for record in read_records(read_section, sections.OFFSETS, GroupRecordCodec())
-        if (offset := translation.offset(record)) is not None
-    }
+    offsets, lowered = Offsets(), []
+    async for record in read_records(read_section, sections.OFFSETS, GroupRecordCodec()):
+        if (offset := translation.offset(record)) is None:
+            continue
+        offsets[offset.group, offset.partition] = offset
+        if isinstance(record, OffsetRecord) and record.value and offset.value:
+            before, after = record.value.offset, offset.value.offset
+            if before > after:
+                lowered.append(
+                    f"group {offset.group!r} has offset {before} in {offset.value.topic}-{offset.partition.partition}, "
+                    f"beyond its end, and continues at {after}"
+                )
+    more = f"; {len(lowered) - 1} more offsets are lowered too" if len(lowered) > 1 else ""
+    return offsets, [first + more for first in lowered[:1]]

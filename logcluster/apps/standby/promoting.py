@@ -166,7 +166,7 @@ class _Promoter:
             await self._open(topics)
             self._warnings += [text for text in journal.head.warnings if STANDBY_SOURCE_KEY not in text]
             seal = None if journal.head.seal is None else Seal(self._seal.time_ms, {}, {})
-            await journal.write(stage="promoted", seal=seal, owned=(), topics=(), warnings=())
+            await journal.write(stage="promoted", seal=seal, topics=(), warnings=())
             await journal.trim()
         return Promotion(
             source_id=self._source_id,

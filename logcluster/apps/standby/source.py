@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import WriteSection, describe_cut, encode_pairs
 from logcluster.core.coordinators.groups.records import OffsetRecord
+from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.wire.group_records import GroupRecordCodec
+
+EXCLUDE_HINT: Final = "to go on without a topic that has no leader, follow with `--exclude TOPIC`"
 
 
 class SourcePartition(NamedTuple):
@@ -60,7 +63,7 @@ class Fetched(NamedTuple):
 
 
 class SourceCut(NamedTuple):
-    """All user topics of the source, with the offsets up to which the state that was written with them is valid.
+    """The user topics of the source, with the offsets up to which the state that was written with them is valid.
 
     Each topic's `config` has only settings that a logcluster topic accepts. `warnings` are shown by `status`.
     Without `is_consistent`, the end offsets may divide a transaction, so markers do not wait for them.
@@ -90,6 +93,9 @@ class Source(Protocol):
         Args:
             are_all: the standby follows no other topic.
         """
+
+    async def copied_from(self, cluster_id: str) -> Sequence[MetadataRecord]:
+        """Return the rights and settings that the source copied as that cluster's standby, in the form of removals."""
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known. `cut`, and a `fetch` that fails, bring this up to date."""

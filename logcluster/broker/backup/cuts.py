@@ -16,6 +16,7 @@ from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.model.errors import InvalidRequest, LeaderNotAvailable, LogClusterError, NotReady, Overloaded
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC, is_internal
+from logcluster.model.limits import CUT_OWNER_SIZE_BYTES
 from logcluster.runtime.clock import Clock
 
 LEASE_MS: Final = 60_000
@@ -175,7 +176,9 @@ class LocalCuts:
             self._current = None
 
     def _check_free(self, cut_id: bytes) -> None:
-        if self._current is not None and self._current[0].cut_id != cut_id and not self._current[1].is_over:
+        if self._current is None or self._current[1].is_over:
+            return
+        if not self._current[0].cut_id.startswith(cut_id[:CUT_OWNER_SIZE_BYTES]):
             raise NotReady("another backup is exporting the cluster's state")
 
     def _expire_leases(self) -> None:

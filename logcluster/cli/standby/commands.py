@@ -99,7 +99,7 @@ async def follow(  # noqa: PLR0913 - one argument for each option
             if http_port is not None:
                 await watch.listen(stack, http_host, http_port)
             client = await stack.enter_async_context(open_client(settings))
-            source = await stack.enter_async_context(open_source(settings, options))
+            source = await stack.enter_async_context(open_source(settings, options, client.cluster_id or ""))
             status = await standby.follow(
                 client,
                 source,
@@ -178,7 +178,7 @@ async def promote(
             if not force:
                 options = _with_source(found.options, address, source_profile, source_config)
                 try:
-                    source = await stack.enter_async_context(open_source(settings, options))
+                    source = await stack.enter_async_context(open_source(settings, options, client.cluster_id or ""))
                 except LogClusterError as error:
                     hint = "; ".join(filter(None, [error.hint, FORCE_HINT]))
                     raise StandbyRefused(f"the cluster was not promoted: {error.message}", hint=hint) from error

@@ -35,18 +35,18 @@ def check_source_options(options: FollowOptions) -> None:
 
 
 @asynccontextmanager
-async def open_source(settings: Settings, options: FollowOptions) -> AsyncIterator[Source]:
+async def open_source(settings: Settings, options: FollowOptions, standby_id: str) -> AsyncIterator[Source]:
     """Connect to the source. The message of an error says that it concerns the source."""
     async with AsyncExitStack() as stack:
         try:
-            source = await _enter(stack, settings, options)
+            source = await _enter(stack, settings, options, standby_id)
         except LogClusterError as error:
             # The fact keeps the standby's profile from being named in the message.
             raise type(error)(f"source: {error.message}", hint=error.hint, profile=options.profile) from error
         yield source
 
 
-async def _enter(stack: AsyncExitStack, settings: Settings, options: FollowOptions) -> Source:
+async def _enter(stack: AsyncExitStack, settings: Settings, options: FollowOptions, standby_id: str) -> Source:
     from logcluster.apps.standby.kafka import is_kafka, open_kafka_source
 
     address = options.address
@@ -55,7 +55,7 @@ async def _enter(stack: AsyncExitStack, settings: Settings, options: FollowOptio
         return await stack.enter_async_context(opened)
     other = for_other_cluster(settings, bootstrap=address or None, profile=options.profile or None)
     try:
-        return ClusterSource(await stack.enter_async_context(open_client(other)))
+        return ClusterSource(await stack.enter_async_context(open_client(other)), options, standby_id=standby_id)
     except LogClusterError as error:
         if options.profile:
             raise

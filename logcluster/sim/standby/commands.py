@@ -39,6 +39,9 @@ class Command(Actor):
             self.ledger.count(self.name.partition("-")[0], type(error).__name__)
             await process.clock.sleep_ms(self.rng.randint(*RESTART_DELAY_MS))
 
+    def _source_of(self, client: Client) -> ClusterSource:
+        return ClusterSource(client, standby_id=self.standby.world.options.cluster_id)
+
 
 class Follower(Command):
     """Runs `standby follow`. If a deposed primary has diverged, it copies all topics again."""
@@ -55,9 +58,9 @@ class Follower(Command):
         async with self.source.world.connect(process, options=self.options) as source:
             try:
                 if self._recopy:
-                    await follow(client, ClusterSource(source), self.follow_options, once=True, recopy=self._recopy)
+                    await follow(client, self._source_of(source), self.follow_options, once=True, recopy=self._recopy)
                     self._recopy = ()
-                await follow(client, ClusterSource(source), self.follow_options, on_status=self._note)
+                await follow(client, self._source_of(source), self.follow_options, on_status=self._note)
             except StandbyDiverged as error:
                 self._recopy = self._topics_to_recopy(error)
                 raise
@@ -86,7 +89,7 @@ class Promoter(Command):
             self.promotion = await promote(client, None)
         else:
             async with self.source.world.connect(process, options=self.options) as source:
-                self.promotion = await promote(client, ClusterSource(source), timeout_ms=FREEZE_TIMEOUT_MS)
+                self.promotion = await promote(client, self._source_of(source), timeout_ms=FREEZE_TIMEOUT_MS)
         self.is_stopping = True
 
 

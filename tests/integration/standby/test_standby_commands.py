@@ -114,6 +114,7 @@ def test_a_standby_with_users_and_tls_is_followed_promoted_and_followed_back(clu
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"http://127.0.0.1:{port}/metrics") as response:
             assert b"\nlogcluster_standby_follower_lag_seconds " in response.read()
+        assert "users that the source does not have: 'local'" in run("standby", "status", "--profile", "west").stderr
         assert "following" in run("standby", "status", "--profile", "west").stdout
         process.send_signal(signal.SIGTERM)
         assert process.wait() == 0
@@ -129,10 +130,14 @@ def test_a_standby_with_users_and_tls_is_followed_promoted_and_followed_back(clu
     assert "was copied completely" in run("standby", "promote", *forward).stdout
     with connect(west, "operator", "west-password") as client, client.producer() as producer:
         assert producer.send("orders", b"2").offset == 1
+        client.admin.delete_user("shop")
     run("standby", "follow", "--once", "--source-profile", "west", "--profile", "east")
-    assert json.loads(run("standby", "promote", "--json", "--profile", "east").stdout)["is_planned"]
+    promotion = json.loads(run("standby", "promote", "--json", "--profile", "east").stdout)
+    assert promotion["is_planned"]
+    assert promotion["warnings"] == ["user 'operator' runs the follower, so it is not changed"]
     with connect(east, "operator", "east-password") as client, client.producer() as producer:
         assert producer.send("orders", b"3").offset == 2
+        assert [user.name for user in client.admin.users()] == ["local", "operator"]
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from support.sim.standby_pair import play
 
 from logcluster.apps.standby import ClusterSource
 from logcluster.model import errors
+from logcluster.model.rights import Acl, AclOperation, ResourceType
 
 
 async def switched(east, west):
@@ -39,6 +40,33 @@ def test_a_forced_promotion_reopens_a_demoted_primary_with_its_own_state(was_sta
         with pytest.raises(errors.StandbyRefused, match="has been promoted") as refusal:
             await demoted.follow_once(primary)
         assert "only if" in refusal.value.hint
+
+    play(script)
+
+
+@pytest.mark.parametrize("way", ["planned", "forced", "reopened"])
+def test_rights_and_settings_that_the_new_primary_has_deleted_do_not_return_on_the_way_back(way):
+    kept, revoked, own = (
+        Acl.allow(f"User:{name}", AclOperation.READ, ResourceType.TOPIC, "orders")
+        for name in ("kept", "revoked", "own")
+    )
+
+    async def script(old, new):
+        await old.admin.create_topic("orders", partitions=1)
+        await old.admin.create_acls([kept, revoked])
+        await old.admin.alter_group_config("g", {"queue.delivery.count.limit": 3})
+        await new.follow_once(old)
+        await new.promote(None if way == "forced" else old)
+        if way == "reopened":
+            await old.promote()
+            old, new = new, old
+        await old.admin.create_acls([own])
+        await new.admin.delete_acls(principal=revoked.principal)
+        await new.admin.alter_group_config("g", unset=["queue.delivery.count.limit"])
+        await old.follow_once(new, recopy=[] if way == "planned" else ["*"])
+        await old.promote(new)
+        assert set(await old.admin.acls()) == {kept, own}
+        assert (await old.admin.describe_group_config("g"))["queue.delivery.count.limit"].is_default
 
     play(script)
 

@@ -40,17 +40,21 @@ class Side:
     async def follow_once(self, source, *, recopy=(), timeout_ms=20_000, **options):
         chosen = FollowOptions(**options)
         return await follow(
-            self.client, ClusterSource(source.client), chosen, once=True, recopy=recopy, timeout_ms=timeout_ms
+            self.client, self._source(source.client, chosen), chosen, once=True, recopy=recopy, timeout_ms=timeout_ms
         )
+
+    def _source(self, client, options):
+        return ClusterSource(client, options, standby_id=self.world.options.cluster_id)
 
     def start_follower(self, source, *, wrap=lambda source: source, **options):
         """Return a process that follows `source`, and its task, whose result is the error that ended it."""
         process = self.world.process("follower")
+        chosen = FollowOptions(**options)
 
         async def run():
             async with self.world.connect(process) as client, source.world.connect(process) as other:
                 try:
-                    await follow(client, wrap(ClusterSource(other)), FollowOptions(**options))
+                    await follow(client, wrap(self._source(other, chosen)), chosen)
                 except LogClusterError as error:
                     return error
 
@@ -82,7 +86,8 @@ class Side:
             time_ms = (await self.status(lambda status: (status.cut_time_ms or 0) > time_ms)).cut_time_ms  # noqa: B023
 
     async def promote(self, source=None, **options):
-        promotion = await promote(self.client, source and ClusterSource(source.client), **options)
+        followed = (await self.status()).options
+        promotion = await promote(self.client, source and self._source(source.client, followed), **options)
         await self.world.sleep_ms(300)  # until every broker has heard of it
         return promotion
 

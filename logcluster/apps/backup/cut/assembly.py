@@ -7,7 +7,7 @@ coordinator that was not held could have committed a transaction.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -115,6 +115,10 @@ class CutAssembly:
     def has_topic(self, name: str) -> bool:
         """Whether a user topic of this name exists."""
         return name in self._topics and not is_internal(name)
+
+    def selected(self, selects: Callable[[str], bool]) -> set[str]:
+        """The names of the user topics that pass a test."""
+        return {name for name in self._topics if self.has_topic(name) and selects(name)}
 
     def finish(self, wanted: Collection[str] | None) -> tuple[CutTopic, ...]:
         """The user topics by name, except those that are being restored.

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 import logging
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.apps.backup.cut.assembly import CutAssembly, CutTopic, Report
 from logcluster.apps.backup.state.export import StateExport, find_dead_letter_topics, is_exported
@@ -16,9 +17,11 @@ from logcluster.apps.backup.state.sections import Pair, WriteSection
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.retry import RetryPolicy, retry
+from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError, NotReady, UnsupportedVersion
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.limits import CUT_OWNER_SIZE_BYTES
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1 import backup_state_pb2 as pb
@@ -39,12 +42,23 @@ _POLICY: Final = RetryPolicy(backoff_ms=200, backoff_ms_max=2_000)
 logger = logging.getLogger("logcluster.backup")
 
 
+class _Selection(NamedTuple):
+    """See `take_cut`. `checked` has the topics whose leaders are checked before each attempt; empty means all."""
+
+    topics: Collection[str] | None
+    selects: Callable[[str], bool] | None
+    checked: Collection[str]
+
+
 class _Lease:
     """A backup's lease on all brokers, and the calls to them."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, owner: str) -> None:
         self.context = context
         self.cut_id = context.generator.randbytes(16)
+        if owner:
+            prefix = hashlib.sha256(owner.encode()).digest()[:CUT_OWNER_SIZE_BYTES]
+            self.cut_id = prefix + self.cut_id[CUT_OWNER_SIZE_BYTES:]
         self.attempt = pb.CutAttempt(cut_id=self.cut_id)
         self.is_exporting = False
         self.is_ended = False
@@ -171,13 +185,22 @@ class Cut:
 
 @asynccontextmanager
 async def take_cut(
-    client: Client, write_section: WriteSection, *, topics: Collection[str] | None = None, timeout_ms: int = 120_000
+    client: Client,
+    write_section: WriteSection,
+    *,
+    topics: Collection[str] | None = None,
+    selects: Callable[[str], bool] | None = None,
+    owner: str = "",
+    timeout_ms: int = 120_000,
 ) -> AsyncIterator[Cut]:
     """Take a cut, and store the state that belongs to it. Brokers postpone compaction until `Cut.confirm`.
 
     Args:
         write_section: stores a section. After a failed attempt, it is called again with the same name.
         topics: only these topics, with their offsets, queues, schedules and dead-letter topics. None selects all.
+        selects: instead of `topics`, whether a topic is wanted. The others need no leader, and the cluster-wide state
+            is included.
+        owner: a cut ends any unfinished one of the same owner, instead of waiting for it.
         timeout_ms: no new attempt starts after this time.
 
     Raises:
@@ -185,11 +208,13 @@ async def take_cut(
         LogClusterError: a broker refused, or `write_section` failed.
     """
     context = client._open()
-    lease = _Lease(context)
+    lease, checked = _Lease(context, owner), topics or ()
+    if selects is not None:
+        checked = [*filter(selects, await client.admin.list_topics()), GROUP_TOPIC]  # never empty
     try:
         async with TaskScope("backup-lease") as renewals:
             renewals.spawn(lease.run_renewals(), name="renewals")
-            cut = await _attempt_until(lease, renewals, write_section, topics, timeout_ms)
+            cut = await _attempt_until(lease, renewals, write_section, _Selection(topics, selects, checked), timeout_ms)
             lease.compacted = [
                 pb.CutPartition(topic_id=topic.topic_id, partition=index, end_offset=partition.end_offset)
                 for topic in cut.topics
@@ -203,7 +228,7 @@ async def take_cut(
 
 
 async def _attempt_until(
-    lease: _Lease, renewals: TaskScope, write_section: WriteSection, topics: Collection[str] | None, timeout_ms: int
+    lease: _Lease, renewals: TaskScope, write_section: WriteSection, selection: _Selection, timeout_ms: int
 ) -> Cut:
     context = lease.context
     log_at_ms: int | None = context.clock.monotonic_ms() + LOG_AFTER_MS
@@ -213,10 +238,10 @@ async def _attempt_until(
         broker_ids = lease.live_brokers()
         if not broker_ids:
             raise NotReady("the cluster has no active broker")
-        request = pb.KeepCutRequest(cut_id=lease.cut_id, checks_leaders=True, topics=topics or ())
+        request = pb.KeepCutRequest(cut_id=lease.cut_id, checks_leaders=True, topics=selection.checked)
         await lease.call_all(broker_ids, "KeepCut", request)
         try:
-            return await _export(lease, renewals, await _mark(lease, broker_ids), write_section, topics)
+            return await _export(lease, renewals, await _mark(lease, broker_ids), write_section, selection)
         finally:
             await lease.end_attempt()
 
@@ -260,9 +285,9 @@ async def _export(
     renewals: TaskScope,
     marks: Mapping[int, pb.ReleaseCoordinatorsResponse],
     write_section: WriteSection,
-    wanted: Collection[str] | None,
+    selection: _Selection,
 ) -> Cut:
-    assembly = CutAssembly(marks.keys(), _reports(marks))
+    assembly, wanted = CutAssembly(marks.keys(), _reports(marks)), selection.topics
     settings = []
     async for record in lease.read_metadata(max(marks, key=lambda broker_id: marks[broker_id].metadata_offset)):
         assembly.add(record)
@@ -272,7 +297,7 @@ async def _export(
     def read_state(topic: str, kinds: Sequence[bytes]) -> AsyncIterator[list[Pair]]:
         return lease.read_state(assembly.shards.get(topic, ()), kinds)
 
-    topics = assembly.finish(wanted)
+    topics = assembly.finish(wanted if selection.selects is None else assembly.selected(selection.selects))
     if wanted is not None:
         letters = await find_dead_letter_topics(read_state, {topic.topic_id for topic in topics}, settings)
         topics = assembly.finish({*wanted, *filter(assembly.has_topic, letters)})

@@ -12,7 +12,7 @@ from kafka.protocol import admin, consumer, metadata
 
 from logcluster.apps.standby.kafka.connection import Api, Connections
 from logcluster.apps.standby.kafka.properties import Security
-from logcluster.apps.standby.source import SourcePartition, Wanted
+from logcluster.apps.standby.source import EXCLUDE_HINT, SourcePartition, Wanted
 from logcluster.model.errors import (
     ClusterAuthorizationFailed,
     GroupAuthorizationFailed,
@@ -191,7 +191,7 @@ class KafkaCluster:
         leader = self.leader(partition)
         if leader is None:
             raise LeaderNotAvailable(
-                f"{partition} has no leader in Kafka", hint="check the health of the Kafka cluster"
+                f"{partition} has no leader in Kafka", hint=f"check the health of the Kafka cluster; {EXCLUDE_HINT}"
             )
         return leader
 

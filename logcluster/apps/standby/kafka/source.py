@@ -14,6 +14,7 @@ from logcluster.apps.standby.source import Fetched, SourceCut, SourcePartition, 
 from logcluster.apps.standby.tracks import vanished
 from logcluster.client.retry import RetryPolicy, retry
 from logcluster.core.coordinators.groups.records import OffsetRecord, OffsetValue
+from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import InvalidGroupId, StandbyRefused
 from logcluster.model.ids import Endpoint, TopicId, TopicIdPartition
 from logcluster.model.internal_topics import is_internal
@@ -61,6 +62,10 @@ class KafkaSource:
             await self._cluster.confirm_deleted(absent)
         if are_all:
             raise vanished(list(topics))
+
+    async def copied_from(self, cluster_id: str) -> Sequence[MetadataRecord]:
+        """Nothing: Kafka is never a standby."""
+        return ()
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known."""
