@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncIterator, Sequence
 
 from logcluster.core.tiering.blocks import Block, BlockEntry, decode_block, decode_index
 from logcluster.core.tiering.manifest import Extent, Listing, count_below, decode_listing
 from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.objects.store import ObjectStore
+from logcluster.record.compression import Buffer
 
 
 class RemotePartition:
@@ -44,6 +46,34 @@ class RemotePartition:
         return decode_index(segment._replace(name=path), data)
 
     async def block(self, segment: Extent, entry: BlockEntry) -> Block:
-        path = self.path(segment.name)
-        data = await self.store.get_range(path, entry.position, entry.size_bytes)
-        return decode_block(segment._replace(name=path), entry, data)
+        return await BlockRun(self, segment, (entry,)).block(entry)
+
+
+class BlockRun:
+    """Neighboring blocks of a segment, in order, that are read with one request. Each is verified on its own."""
+
+    def __init__(self, folder: RemotePartition, segment: Extent, entries: Sequence[BlockEntry]) -> None:
+        self._store = folder.store
+        self._segment = segment._replace(name=folder.path(segment.name))
+        self._position = entries[0].position
+        self._size_bytes = entries[-1].position + entries[-1].size_bytes - self._position
+        # The lock also lets the event loop serve other clients between two blocks.
+        self._lock = asyncio.Lock()
+        self._is_read = False
+        self._data: Buffer | None = None
+        self._error: RemoteStorageUnavailable | None = None
+
+    async def block(self, entry: BlockEntry) -> Block:
+        """Return one of the blocks. Raises `RemoteStorageUnavailable` or `RemoteDataDamaged`."""
+        async with self._lock:
+            if not self._is_read:
+                try:
+                    self._data = await self._store.get_range(self._segment.name, self._position, self._size_bytes)
+                except RemoteStorageUnavailable as error:
+                    self._error = error
+                self._is_read = True
+        if self._error is not None:
+            raise self._error
+        start = entry.position - self._position
+        data = None if self._data is None else memoryview(self._data)[start : start + entry.size_bytes]
+        return decode_block(self._segment, entry, data)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
@@ -11,6 +11,8 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 
 Value = TypeVar("Value")
+Load = tuple[Hashable, int, Callable[[], Awaitable[object]]]
+"""The key of a value, its size, and the function that loads it."""
 UNUSED_MS: Final = 5_000
 """How long a loaded value is protected from eviction while it waits for its reader."""
 ERROR_MS: Final = 1_000
@@ -59,7 +61,8 @@ class LoadingCache:
             self._remove(key)
             entry = None
         if entry is None:
-            self._start(key, size_bytes, load, is_needed=True)
+            if self._fits(size_bytes, self._size_bytes_max) or not any(one.is_needed for one in self._unused.values()):
+                self._start(key, size_bytes, load, is_needed=True)
             return None
         if entry.loaded_ms is None:
             return None
@@ -71,25 +74,34 @@ class LoadingCache:
         value: Value = entry.value
         return value
 
-    def prefetch(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]]) -> None:
-        """Start loading a value that may be needed soon. Half of the budget is left for values that are needed now."""
-        if key not in self._used and key not in self._unused:
-            self._start(key, size_bytes, load, is_needed=False)
+    def __contains__(self, key: Hashable) -> bool:
+        return key in self._unused or key in self._used
+
+    def prefetch(self, loads: Sequence[Load]) -> bool:
+        """Start loading values that are not in the cache and may be needed soon: all of them, or none.
+
+        Half of the budget is left for values that are needed now. Returns whether there was room.
+        """
+        if not self._fits(sum(size_bytes for _, size_bytes, _ in loads), self._size_bytes_max // 2):
+            return False
+        for load in loads:
+            self._start(*load, is_needed=False)
+        return True
 
     def _is_outdated(self, entry: _Entry) -> bool:
         assert entry.loaded_ms is not None
         return self._clock.monotonic_ms() - entry.loaded_ms >= (ERROR_MS if entry.is_reported else UNUSED_MS)
 
-    def _start(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]], *, is_needed: bool) -> None:
-        unused_size_bytes_max = self._size_bytes_max if is_needed else self._size_bytes_max // 2
+    def _fits(self, size_bytes: int, unused_size_bytes_max: int) -> bool:
+        """Whether there is room beside the unused values, after dropping those that nobody came back for."""
         if self._unused_size_bytes + size_bytes > unused_size_bytes_max:
             for abandoned, entry in list(self._unused.items()):
                 if entry.loaded_ms is not None and self._is_outdated(entry):
                     self._remove(abandoned)
-        is_admitted = self._unused_size_bytes + size_bytes <= unused_size_bytes_max or (
-            is_needed and not any(entry.is_needed for entry in self._unused.values())
-        )
-        if self._scope.is_closed or not is_admitted:
+        return self._unused_size_bytes + size_bytes <= unused_size_bytes_max
+
+    def _start(self, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[object]], *, is_needed: bool) -> None:
+        if self._scope.is_closed:
             return
         while self._used and self.size_bytes + size_bytes > self._size_bytes_max:
             self._remove(next(iter(self._used)))

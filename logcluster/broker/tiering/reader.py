@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
@@ -26,7 +26,7 @@ from logcluster.core.tiering.lookup import extent_at, never_uploaded
 from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing
 from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.model.limits import MIB
-from logcluster.objects.remote_partition import RemotePartition
+from logcluster.objects.remote_partition import BlockRun, RemotePartition
 from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -36,6 +36,8 @@ from logcluster.storage.batch_scan import LogRead, take_batches
 
 Value = TypeVar("Value")
 BLOCKS_AHEAD: Final = 8
+BLOCKS_PER_REQUEST: Final = 4
+"""When reading ahead. Stores charge for each request, and spend as much time on it as on half a block."""
 RETRY_MS: Final = 100
 """How often a reader asks again while the cache has no room for its load."""
 WAIT_MS_MAX: Final = 60_000
@@ -89,8 +91,9 @@ class RemoteReader:
             found = self._locate(replica, offset)
             if found is None:
                 return None
-            segment, entry = found
-            block = self._blocks.get(*self._block_load(replica, segment, entry))
+            segment, index, number = found
+            entry = index[number]
+            block = self._blocks.get(*self._block_loads(replica, segment, (entry,))[0])
         except LogClusterError as error:
             raise self._failures.reported(replica, error) from None
         if block is None:
@@ -147,8 +150,8 @@ class RemoteReader:
         for woken in waiters:
             resolve(woken, None)
 
-    def _locate(self, replica: Replica, offset: int) -> tuple[Extent, BlockEntry] | None:
-        """Find the block that covers an offset; None while an object on the way is loading."""
+    def _locate(self, replica: Replica, offset: int) -> tuple[Extent, Sequence[BlockEntry], int] | None:
+        """Find the segment, its index and the number of the block that covers an offset; None while they load."""
         remote, folder = replica.remote, self._folder_of(replica)
         if offset >= remote.end_offset:
             self._raise_gap(replica, never_uploaded(range(remote.end_offset, replica.log.log_start_offset)))
@@ -166,7 +169,7 @@ class RemoteReader:
                 index = self._indexed(replica, folder.path(extent.name), size_bytes, partial(folder.index, extent))
                 if index is None:
                     return None
-                return extent, index[bisect_right(index, offset, key=attrgetter("next_offset"))]
+                return extent, index, bisect_right(index, offset, key=attrgetter("next_offset"))
             listing = self._listing(replica, folder, extent.name, extent.segment_count)
         return None
 
@@ -187,25 +190,42 @@ class RemoteReader:
     ) -> Value | None:
         return self._indexes.get(key, size_bytes, partial(self._failures.checked, replica, load))
 
-    def _block_load(
-        self, replica: Replica, segment: Extent, entry: BlockEntry
-    ) -> tuple[tuple[str, int], int, Callable[[], Awaitable[Block]]]:
-        """The cache's arguments for a block."""
-        folder = self._folder_of(replica)
+    def _block_loads(
+        self, replica: Replica, segment: Extent, entries: Sequence[BlockEntry]
+    ) -> list[tuple[Hashable, int, Callable[[], Awaitable[Block]]]]:
+        """The cache's arguments for blocks that share one request."""
+        run = BlockRun(self._folder_of(replica), segment, entries)
 
-        async def load() -> Block:
-            block = await self._failures.checked(replica, partial(folder.block, segment, entry))
+        async def load(entry: BlockEntry) -> Block:
+            block = await self._failures.checked(replica, partial(run.block, entry))
             self._status.read_bytes += entry.size_bytes
             return block
 
-        return (folder.path(segment.name), entry.position), entry.size_bytes + _ENTRY_SIZE_BYTES, load
+        return [
+            (_block_key(replica, segment, entry), entry.size_bytes + _ENTRY_SIZE_BYTES, partial(load, entry))
+            for entry in entries
+        ]
 
     def _read_ahead(self, replica: Replica, offset: int) -> None:
-        end_offset = min(replica.remote.end_offset, replica.log.log_start_offset)
         with suppress(LogClusterError):  # the reader gets the error when it arrives there
-            for _ in range(BLOCKS_AHEAD):
-                found = self._locate(replica, offset) if offset < end_offset else None
-                if found is None:
+            for segment, run in self._runs_ahead(replica, offset):
+                missing = [entry for entry in run if _block_key(replica, segment, entry) not in self._blocks]
+                if missing and not self._blocks.prefetch(self._block_loads(replica, segment, missing)):
+                    # Filling all room block by block would leave none for a whole run again.
+                    if missing[0].base_offset == offset:
+                        self._blocks.prefetch(self._block_loads(replica, segment, missing[:1]))
                     return
-                self._blocks.prefetch(*self._block_load(replica, *found))
-                offset = found[1].next_offset
+
+    def _runs_ahead(self, replica: Replica, offset: int) -> Iterator[tuple[Extent, Sequence[BlockEntry]]]:
+        """The next blocks that are only in the store, in runs whose ends do not depend on the reader's position."""
+        end_offset, count = min(replica.remote.end_offset, replica.log.log_start_offset), 0
+        while offset < end_offset and count < BLOCKS_AHEAD and (found := self._locate(replica, offset)) is not None:
+            segment, index, number = found
+            while number < len(index) and offset < end_offset and count < BLOCKS_AHEAD:
+                run = index[number : number - number % BLOCKS_PER_REQUEST + BLOCKS_PER_REQUEST]
+                yield segment, run
+                number, count, offset = number + len(run), count + len(run), run[-1].next_offset
+
+
+def _block_key(replica: Replica, segment: Extent, entry: BlockEntry) -> Hashable:
+    return replica.topic_id_partition, segment.name, entry.position

@@ -32,8 +32,8 @@ class Bench:
     def get(self, key, size_bytes=10):
         return self.cache.get(key, size_bytes, self._loader(key))
 
-    def prefetch(self, key):
-        self.cache.prefetch(key, 10, self._loader(key))
+    def prefetch(self, keys):
+        return self.cache.prefetch([(key, 10, self._loader(key)) for key in keys])
 
     async def settle(self):
         while self._scope.task_count:
@@ -62,6 +62,12 @@ async def test_reading_ahead_leaves_room_for_values_that_are_needed_now(bench):
     bench.get("x")
     await bench.settle()
     assert bench.loads == ["a", "b", "x"]
+
+
+async def test_values_that_share_a_request_are_read_ahead_together_or_not_at_all(bench):
+    assert [bench.prefetch(keys) for keys in ("abc", "de")] == [False, True]
+    await bench.settle()
+    assert bench.loads == ["d", "e"]
 
 
 async def test_values_that_nobody_comes_back_for_give_way(bench):
