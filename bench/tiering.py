@@ -3,9 +3,11 @@
     python -m bench.tiering produce cold move memory    # needs `weed`, and 25 GB of disk for `move`
 
 produce  Three brokers. Slices of writes alternate between a plain and a tiered topic. A tiered slice ends when its
-         uploads have, so the processor time is complete; its rate counts only the time until the last acknowledgement.
+         uploads have, and each topic is deleted, so the processor time is complete. The rate counts only the time until
+         the last acknowledgement.
 cold     A partition that is only in the store is fetched from its leader, in turns with obstore alone reading the same
          objects. Then a tail reader's latency is measured on the same broker, in turns with and without such a read.
+         Last, the store and the cold reader get only idle processor time, as a model of running on other machines.
 move     One replica of a large partition moves to a broker that has none.
 memory   The memory of one broker before and after it has uploaded many tiny segments to a folder, and has served reads
          from all over them.
@@ -77,6 +79,19 @@ def pids(cluster: Cluster) -> list[int]:
     return [cluster.pid(broker_id) or 0 for broker_id in cluster.broker_ids]
 
 
+def store_processes() -> list[psutil.Process]:
+    return [child for child in psutil.Process().children() if child.name() == "weed"]
+
+
+def run_only_when_idle(process: psutil.Process) -> None:
+    """The process must have its own session, because Linux may share the processors between sessions first."""
+    with contextlib.suppress(FileNotFoundError):
+        Path(f"/proc/{process.pid}/autogroup").write_text("19")
+    for thread in process.threads():
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setscheduler(thread.id, os.SCHED_IDLE, os.sched_param(0))
+
+
 async def write(client: Client, topic: str, megabytes: int, *, partitions: int = 1) -> None:
     numbers = iter(range(megabytes))
 
@@ -99,20 +114,25 @@ async def wait_for_uploads(client: Client, topic: str, local_bytes_max: int) -> 
 async def produce(options: argparse.Namespace) -> dict[str, Any]:
     partitions, segment_bytes, megabytes = 3, 32 * MIB, 1_000
     async with tiered_cluster(3, is_folder=options.folder) as (cluster, client):
+        parts = {"broker": pids(cluster), "client": [os.getpid()]}
+        if not options.folder:
+            parts["store"] = [process.pid for process in store_processes()]
 
         async def one_slice(is_tiered: bool) -> dict[str, float]:
             config = {"segment.bytes": segment_bytes, **(TIERED if is_tiered else {})}
             await client.admin.create_topic("t", partitions=partitions, config=config)
             os.sync()
-            began, began_processor_s = time.perf_counter(), processor_s(pids(cluster))
+            began, began_processor_s = time.perf_counter(), {name: processor_s(ids) for name, ids in parts.items()}
             await write(client, "t", megabytes, partitions=partitions)
             seconds = time.perf_counter() - began
             if is_tiered:
                 await wait_for_uploads(client, "t", 2 * segment_bytes)
-            used_s = processor_s(pids(cluster)) - began_processor_s
             await client.admin.delete_topic("t")
             await asyncio.sleep(2)
-            return {"mb_per_s": megabytes / seconds, "broker_processor_s_per_gb": used_s / megabytes * 1_000}
+            return {"mb_per_s": megabytes / seconds} | {
+                f"{name}_processor_s_per_gb": (processor_s(ids) - began_processor_s[name]) / megabytes * 1_000
+                for name, ids in parts.items()
+            }
 
         async def pair(turn: int) -> tuple[dict[str, float], dict[str, float]]:
             found = {is_tiered: await one_slice(is_tiered) for is_tiered in (bool(turn % 2), not turn % 2)}
@@ -192,7 +212,7 @@ async def cold(options: argparse.Namespace) -> dict[str, Any]:
         assert leader.remote is not None
         os.sync()
         arguments = cluster.bootstrap, leader.broker_id, leader.remote.local_start_offset
-        rates, tails, controls = [], [], []
+        rates, tails, controls, isolated = [], [], [], []
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as other:
             for _ in range(options.rounds):
                 direct = await loop.run_in_executor(other, read_directly)
@@ -202,10 +222,17 @@ async def cold(options: argparse.Namespace) -> dict[str, Any]:
                 quiet = await tail_p99_ms(client, loop.run_in_executor(other, time.sleep, 4))
                 tails.append((quiet, await tail_p99_ms(client, loop.run_in_executor(other, read_cold, *arguments))))
                 controls.append((quiet, await tail_p99_ms(client, loop.run_in_executor(other, read_directly))))
+            await loop.run_in_executor(other, os.setsid)
+            for process in (*store_processes(), psutil.Process(await loop.run_in_executor(other, os.getpid))):
+                run_only_when_idle(process)
+            for _ in range(options.rounds):
+                quiet = await tail_p99_ms(client, loop.run_in_executor(other, time.sleep, 4))
+                isolated.append((quiet, await tail_p99_ms(client, loop.run_in_executor(other, read_cold, *arguments))))
     return {
         "obstore_then_broker": compared(rates),
         "tail_quiet_then_beside_cold_read": compared(tails),
         "tail_quiet_then_beside_obstore_alone": compared(controls),
+        "tail_quiet_then_beside_cold_read_in_idle_time": compared(isolated),
     }
 
 
