@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 
 _TIMEOUT_MS: Final = 3_000
+_ON_A_STANDBY: Final = "this cluster is a standby, whose queues and schedules appear with `logcluster standby promote`"
 
 
 @asynccontextmanager
@@ -34,6 +35,13 @@ async def note_hidden(client: Client, plural: str) -> None:
         caller = await client.admin.who_am_i()
         if caller.rights_apply and not caller.is_super:
             note(f"note: only {plural} that {caller.principal} may describe are listed")
+
+
+async def note_standby(client: Client) -> None:
+    """If the cluster has the topics of a standby, note that their queues and schedules are missing."""
+    async with _best_effort():
+        if await _is_standby(client):
+            note(f"note: {_ON_A_STANDBY}")
 
 
 async def note_unknown_source(client: Client, group: str, topic: str | None) -> None:
@@ -65,7 +73,13 @@ async def naming_other_kind(client: Client, group: str) -> AsyncIterator[None]:
         async with _best_effort():
             if await _is_consumer_group(client, group) and not await _has_queue(client, group):
                 error.hint = f"it is a consumer group; use `logcluster group describe {quote(group)}`"
+            elif await _is_standby(client):
+                error.hint = _ON_A_STANDBY
         raise
+
+
+async def _is_standby(client: Client) -> bool:
+    return any(topic.is_read_only for topic in (await client.admin.list_topics()).values())
 
 
 async def _has_queue(client: Client, group: str) -> bool:

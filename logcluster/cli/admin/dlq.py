@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from logcluster.cli.admin.absence import note_hidden, note_unknown_source
+from logcluster.cli.admin.absence import note_hidden, note_standby, note_unknown_source
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
@@ -162,6 +162,8 @@ async def redrive(
                 receipt = await send(dry_run=False, on_progress=on_progress)
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
+        elif not receipt.count:
+            await note_standby(client)
     verb = "would redrive" if dry_run else "redrove"
     _report(settings, receipt, verb, "to", other_groups={name: list(groups) for name, groups in other_groups.items()})
     _note_missing_permission(receipt, "read" if only_group else "write")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from logcluster.cli.admin.absence import naming_other_kind, note_hidden
+from logcluster.cli.admin.absence import naming_other_kind, note_hidden, note_standby
 from logcluster.cli.admin.group import YesOption, interval
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
@@ -72,6 +72,7 @@ async def ls(settings: Settings) -> None:
         found = await client.admin.queues.list()
         if not found:
             await note_hidden(client, "queues")
+            await note_standby(client)
     rows: list[dict[str, object]] = [
         {"group": queue.group, "topic": queue.topic, "partitions": list(queue.partitions)} for queue in found
     ]

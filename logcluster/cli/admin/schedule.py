@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from logcluster.cli.admin.absence import note_standby
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import client_within
@@ -149,6 +150,8 @@ async def ls(
             raise typer.BadParameter("applies only to the scheduled records of a topic", param_hint="--partition")
         async with client_within(settings) as client:
             listed = await client.admin.schedules.list_recurring(topic)
+            if not listed:
+                await note_standby(client)
         row = _recurring_json if settings.is_json else _recurring_text
         print_rows(settings, [row(schedule) for schedule in listed], RECURRING_COLUMNS)
         return
@@ -159,6 +162,8 @@ async def ls(
             found.append(listing)
             if len(found) == limit:
                 break
+        if not found:
+            await note_standby(client)
     print_rows(settings, [_json(listing) if settings.is_json else _text(listing) for listing in found], COLUMNS)
     count = sum(counts.values()) if partition is None else counts.get(partition, 0)
     if count > len(found):

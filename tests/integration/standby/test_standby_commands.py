@@ -98,6 +98,10 @@ def test_a_standby_with_users_and_tls_is_followed_promoted_and_followed_back(clu
             run("acl", "add", name, "--operation", "read", "--topic", "orders", "--profile", "east")
         with primary.producer() as producer:
             producer.send("orders", b"1")
+        with primary.queue("orders", group="workers") as queue:
+            next(iter(queue)).reject()
+        wait_for(lambda: "dlq.workers" in primary.admin.list_topics())
+        wait_for(lambda: sum(primary.admin.list_offsets("dlq.workers", "latest")))
         catch_up()
         primary.admin.set_password("shop", "second-password")
         primary.admin.delete_user("gone")
@@ -115,6 +119,9 @@ def test_a_standby_with_users_and_tls_is_followed_promoted_and_followed_back(clu
         with opener.open(f"http://127.0.0.1:{port}/metrics") as response:
             assert b"\nlogcluster_standby_follower_lag_seconds " in response.read()
         assert "users that the source does not have: 'local'" in run("standby", "status", "--profile", "west").stderr
+        for words in ("queue ls", "schedule ls", "schedule ls orders", "dlq redrive workers"):
+            assert "is a standby" in run(*words.split(), "--profile", "west").stderr
+        assert "is a standby" in run("queue", "describe", "workers", "--profile", "west", code=3).stderr
         assert "following" in run("standby", "status", "--profile", "west").stdout
         process.send_signal(signal.SIGTERM)
         assert process.wait() == 0
