@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from logcluster.apps.backup.appending import Writer, restored_range
@@ -31,7 +32,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
-from logcluster.runtime.window import for_each
+from logcluster.runtime.window import Window, for_each
 from logcluster.wire.fetch_answers import FetchedPart
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import FindDeletedTopicsRequest
@@ -68,16 +69,23 @@ class ClusterSource:
     async def cut(self, write_section: WriteSection) -> SourceCut:
         """Take the cut of a backup. Compaction is postponed only while the state is read."""
         context, warnings = self._context, list[str]()
+        save_amqp = partial(save_definitions, self._client.admin.routing, warnings=warnings, is_whole_cluster=True)
         try:
-            async with take_cut(
-                self._client, write_section, selects=self._selects, owner=self._standby_id, timeout_ms=CUT_TIMEOUT_MS
-            ) as cut:
-                pass
+            async with (
+                Window(count_max=2) as reads,  # they run while the lease ends
+                take_cut(
+                    self._client,
+                    write_section,
+                    selects=self._selects,
+                    owner=self._standby_id,
+                    timeout_ms=CUT_TIMEOUT_MS,
+                ) as cut,
+            ):
+                topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
+                await reads.submit(partial(save_amqp, write_section, topic_ids))
+                await reads.submit(partial(save_cloud_queues, context, write_section, topic_ids))
         except NotReady as error:
             raise NotReady(error.message, hint=_NO_CUT_HINT) from error
-        topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
-        await save_definitions(self._client.admin.routing, write_section, topic_ids, warnings, is_whole_cluster=True)
-        await save_cloud_queues(context, write_section, topic_ids)
         context.metadata.add_topics(*topic_ids)
         if not self._knows(cut.topics):
             await context.metadata.refresh()
@@ -87,7 +95,7 @@ class ClusterSource:
             await context.metadata.refresh()
         if any(topic.standby_source for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
-        return SourceCut(cut.topics, tuple(warnings))
+        return SourceCut(cut.cluster_id, cut.topics, tuple(warnings))
 
     def _knows(self, topics: Sequence[CutTopic]) -> bool:
         cache = self._context.cache

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from typing import Final
 
@@ -24,11 +25,12 @@ from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import LogClusterError, StandbyRefused
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.runtime.window import for_each
+from logcluster.runtime.window import Window, for_each
 
 APPEND_TIMEOUT_MS: Final = 15_000
 OPENS_MAX: Final = 64
 WARNINGS_MAX: Final = 20
+CUTS_TIMED: Final = 8
 _MIRRORED: Final = (sections.OFFSETS, sections.SETTINGS, sections.RIGHTS)
 _ANY_OFFSET: Final = 2**63
 
@@ -42,19 +44,28 @@ class SourceFailed(Exception):
 
 
 class _State:
-    """Receives the sections of one cut. The rights hold password verifiers, so they stay out of the journal."""
+    """Receives the sections of one cut. The rights hold password verifiers, so they stay out of the journal.
+
+    Attributes:
+        writes: stores the sections that are in memory while the cut goes on. One at a time, so that the last one wins.
+    """
 
     def __init__(self, journal: Journal) -> None:
         self.blobs: dict[str, Blob] = {}
+        self.writes = Window(count_max=1)
         self._journal = journal
         self._kept: dict[str, list[bytes]] = {}
 
     async def write(self, name: str, parts: AsyncIterable[bytes]) -> None:
-        if name in _MIRRORED:
-            self._kept[name] = [part async for part in parts]
-            parts = self.read(name)
+        if name not in _MIRRORED:
+            await self._store(name, parts)
+            return
+        self._kept[name] = [part async for part in parts]
         if name != sections.RIGHTS:
-            self.blobs[name] = await self._journal.store(parts)
+            await self.writes.submit(lambda: self._store(name, self.read(name)))
+
+    async def _store(self, name: str, parts: AsyncIterable[bytes]) -> None:
+        self.blobs[name] = await self._journal.store(parts)
 
     async def read(self, name: str) -> AsyncIterator[bytes]:
         for part in self._kept.get(name, ()):
@@ -78,15 +89,10 @@ def sealed_partitions(head: Head, seal: Seal) -> dict[TopicIdPartition, Restored
 
 
 class Copier:
-    """One run of the stream.
-
-    Attributes:
-        cut_ms: the shorter duration of the last two cuts. A single slow one has usually waited for an election.
-    """
+    """One run of the stream."""
 
     def __init__(self, client: Client, source: Source, journal: Journal, recopy: tuple[str, ...]) -> None:
-        self.cut_ms = 0
-        self._last_cut_ms = 0
+        self._cuts_ms = deque([0], maxlen=CUTS_TIMED)
         self._client = client
         self._context = client._open()
         self._source = source
@@ -98,6 +104,11 @@ class Copier:
         self._metadata = MetadataMirror(client, journal)
         self._offsets: OffsetMirror | None = None
         self._source_warnings: tuple[str, ...] = ()
+
+    @property
+    def cut_ms(self) -> int:
+        """What a cut costs: the shortest of the last few. The others have waited for a busy broker, or an election."""
+        return min(self._cuts_ms)
 
     async def close(self) -> None:
         """Stop. Appends that are in flight may still complete."""
@@ -152,18 +163,17 @@ class Copier:
         clock, head = self._context.clock, self._journal.head
         started_ms = clock.monotonic_ms()
         try:
-            cut = await self._source.cut(state.write)
-            source_id = await self._source.cluster_id()
-            names = {topic.name for topic in cut.topics}
-            if source_id == head.source_id:
+            async with state.writes:
+                cut = await self._source.cut(state.write)
+                self._cuts_ms.append(clock.monotonic_ms() - started_ms)
+            if cut.cluster_id == head.source_id:
                 await self._confirm_deletions(cut)
         except LogClusterError as error:
             await self._journal.write()  # raises if the standby was the cause
             raise SourceFailed(error) from error
-        if source_id != head.source_id:
-            raise StandbyRefused(f"the source has become cluster {source_id}; it was cluster {head.source_id}")
-        took_ms = clock.monotonic_ms() - started_ms
-        self.cut_ms, self._last_cut_ms = min(took_ms, self._last_cut_ms), took_ms
+        if cut.cluster_id != head.source_id:
+            raise StandbyRefused(f"the source has become cluster {cut.cluster_id}; it was cluster {head.source_id}")
+        names = {topic.name for topic in cut.topics}
         unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
         self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
         return cut

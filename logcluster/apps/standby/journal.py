@@ -218,7 +218,7 @@ class Journal:
         needed = {} if self.head.seal is None else self.head.seal.sections
         kept = {one for blob in (self.head.owned, *needed.values()) for one in _offsets_of(blob)}
         self._chunks = {digest: chunk for digest, chunk in self._chunks.items() if chunk.offset in kept}
-        if offset is None or offset > self._trimmed_offset:
+        if offset is None or offset >= self._trimmed_offset + (TRIM_EVERY if self.head.is_following else 1):
             self._trimmed_offset = offset or 0
             await self._delete_before(BLOBS, offset)
 

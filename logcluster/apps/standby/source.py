@@ -69,6 +69,7 @@ class SourceCut(NamedTuple):
     Without `is_consistent`, the end offsets may divide a transaction, so markers do not wait for them.
     """
 
+    cluster_id: str
     topics: tuple[CutTopic, ...]
     warnings: tuple[str, ...] = ()
     is_consistent: bool = True

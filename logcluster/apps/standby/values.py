@@ -21,7 +21,7 @@ class FollowOptions:
     """Names or shell patterns. If there are any, only these topics are followed, and nothing cluster-wide."""
     exclude: tuple[str, ...] = ()
     """Names or shell patterns of topics that are not followed."""
-    interval_ms: int = 500
+    interval_ms: int = 250
     """The time between two cuts of the source. It grows if a cut is expensive."""
     address: str = ""
     """The address of the source, for `status` and as the default of `promote`."""

@@ -61,7 +61,7 @@ async def follow(  # noqa: PLR0913 - one argument for each option
     exclude: Annotated[
         list[str] | None, typer.Option(metavar="PATTERN", help="Do not follow these topics. Repeatable.")
     ] = None,
-    interval: Annotated[str, typer.Option(metavar="DURATION", help="Time between two cuts of the source.")] = "500ms",
+    interval: Annotated[str, typer.Option(metavar="DURATION", help="Time between two cuts of the source.")] = "250ms",
     once: Annotated[bool, typer.Option("--once", help="Exit when the standby has caught up.")] = False,
     recopy: Annotated[
         list[str] | None,

@@ -1,12 +1,14 @@
 """A follower between two simulated clusters."""
 
 import random
+from itertools import pairwise
 
 import pytest
 from support.sim.backups import EAGER, send
 from support.sim.standby_pair import play
 
 from logcluster.apps.standby import ClusterSource, follow, journal
+from logcluster.apps.standby.copier import CUTS_TIMED
 from logcluster.model import errors
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 
@@ -216,7 +218,7 @@ def test_the_journal_stays_small_and_unchanged_state_is_not_written_again(monkey
 
 def test_only_cuts_that_are_slow_repeatedly_lengthen_the_interval():
     async def script(primary, standby):
-        delays_ms, starts_ms = [0, 2_000, 0, 2_000, 2_000, 0], []
+        delays_ms, starts_ms = [0, *[2_000] * CUTS_TIMED, 0], []
 
         def slowed(source):
             original = source.cut
@@ -232,21 +234,21 @@ def test_only_cuts_that_are_slow_repeatedly_lengthen_the_interval():
         await primary.admin.create_topic("a", partitions=1)
         await standby.follow_once(primary)
         standby.start_follower(primary, wrap=slowed)
-        await primary.world.wait(lambda: not delays_ms, timeout_ms=60_000, what="six cuts have started")
-        assert starts_ms[2] - starts_ms[1] < 3_000
-        assert starts_ms[5] - starts_ms[4] >= 8_000
+        await primary.world.wait(lambda: not delays_ms, timeout_ms=60_000, what="all cuts have started")
+        *others_ms, last_ms = (after - before for before, after in pairwise(starts_ms[: CUTS_TIMED + 2]))
+        assert max(others_ms) < 3_000 and last_ms >= 8_000
 
     play(script)
 
 
 def test_a_source_that_has_become_another_cluster_deletes_nothing():
     def replaced(source):
-        answers = iter(["east"])
+        original = source.cut
 
-        async def cluster_id():
-            return next(answers, "north")
+        async def cut(write_section):
+            return (await original(write_section))._replace(cluster_id="north")
 
-        source.cluster_id = cluster_id
+        source.cut = cut
         return source
 
     async def script(primary, standby):
