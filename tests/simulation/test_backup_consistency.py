@@ -8,11 +8,9 @@ from typing import NamedTuple
 
 import pytest
 from support.sim.backup_scene import (
-    LETTERS,
     TOPICS,
     Applications,
     MemoryStore,
-    is_rejected,
     read,
     settings,
     values,
@@ -21,6 +19,7 @@ from support.sim.backup_scene import (
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.backup.state.outcomes import Outcomes
 from logcluster.apps.backup.state.translation import Translation
+from logcluster.sim.standby.book import LETTERS, is_rejected
 from logcluster.sim.world import World, WorldOptions
 
 

@@ -19,6 +19,7 @@ from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.sim.process import Process
 from logcluster.sim.standby import book as names
 from logcluster.sim.standby.book import Book, Term
+from logcluster.sim.standby.pipelines import bill, ship, write_kafka_pair
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
@@ -165,11 +166,9 @@ class KafkaPairWriter(Application, KafkaActor):
             while not self.is_stopping and not producer.has_doubts:
                 value, commits = self.book.new_value(), self.rng.random() >= ABORT_PROBABILITY
                 partitions = self.rng.sample(range(names.PARTITIONS[names.PAIRS]), 2)
-                await producer.add((names.PAIRS, partition) for partition in partitions)
-                for partition in partitions:
-                    producer.send_nowait(names.PAIRS, partition, value, timestamp_ms=process.clock.now_ms())
-                    await producer.flush()
-                    await self.rest(process, self.pause_ms(PAUSE_MS / 3))
+                await write_kafka_pair(
+                    producer, process, value, partitions, lambda: self.rest(process, self.pause_ms(PAUSE_MS / 3))
+                )
                 if not commits:
                     self.book.aborted.add(value)
                 await producer.end(commits=commits)
@@ -233,14 +232,8 @@ class Biller(Application):
     label = "biller"
 
     async def work(self, client: Client, process: Process) -> None:
-        async with (
-            self._transactional(client) as producer,
-            client.consumer(names.ORDERS, group=names.BILLING, start="earliest") as orders,
-        ):
-            async for records in orders.batches():
-                async with producer.transaction(orders) as transaction:
-                    for record in records:
-                        transaction.send_nowait(names.BILLED, record.value, partition=record.partition)
+        async with self._transactional(client) as producer:
+            await bill(client, producer)
 
 
 class Shipper(Application):
@@ -249,12 +242,8 @@ class Shipper(Application):
     label = "shipper"
 
     async def work(self, client: Client, process: Process) -> None:
-        async with self._transactional(client) as producer, client.queue(names.BILLED, group=names.SHIPPING) as queue:
-            async for deliveries in queue.batches():
-                async with producer.transaction() as transaction:
-                    for delivery in deliveries:
-                        transaction.send_nowait(names.SHIPPED, delivery.value)
-                    await transaction.ack(deliveries)
+        async with self._transactional(client) as producer:
+            await ship(client, producer)
 
 
 class Copier(Application):

@@ -17,11 +17,12 @@ from itertools import count
 from logcluster.apps.backup.stores.store import Store
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.disk import InlineDisk
+from logcluster.sim.standby.book import is_rejected
+from logcluster.sim.standby.pipelines import bill, ship, write_kafka_pair
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.transactions import TransactionalProducer
 
 TOPICS = {"orders": 2, "billed": 2, "shipped": 1, "copies": 1, "jobs": 2, "done": 1, "later": 2, "pairs": 3}
-LETTERS = "dlq.workers"
 
 
 def settings(shards):
@@ -61,10 +62,6 @@ async def read(client, topic, isolation="read_committed"):
 
 async def values(client, topic):
     return Counter(record.value for record in await read(client, topic))
-
-
-def is_rejected(value):
-    return int(value) % 3 == 0
 
 
 class Applications:
@@ -154,11 +151,7 @@ class Applications:
             await producer.start()
             while not producer.has_doubts:
                 value, commits = self._value(), generator.random() < 0.8
-                partitions = generator.sample(range(3), 2)
-                await producer.add(("pairs", index) for index in partitions)
-                for index in partitions:
-                    producer.send_nowait("pairs", index, value, timestamp_ms=process.clock.now_ms())
-                    await producer.flush()
+                await write_kafka_pair(producer, process, value, generator.sample(range(3), 2))
                 if not commits:
                     self.aborted_pairs.add(value)
                 await producer.end(commits=commits)
@@ -169,25 +162,12 @@ class Applications:
             cluster.close()
 
     async def _bill(self, client, _process, _generator):
-        async with (
-            client.producer(transactional_id="billing", transaction_timeout_ms=3_000) as producer,
-            client.consumer("orders", group="billing", start="earliest") as orders,
-        ):
-            async for records in orders.batches():
-                async with producer.transaction(orders) as txn:
-                    for record in records:
-                        txn.send_nowait("billed", record.value, partition=int(record.value) % 2)
+        async with client.producer(transactional_id="billing", transaction_timeout_ms=3_000) as producer:
+            await bill(client, producer)
 
     async def _ship(self, client, process, _generator):
-        async with (
-            client.producer(transactional_id=process.name, transaction_timeout_ms=3_000) as producer,
-            client.queue("billed", group="shipping") as queue,
-        ):
-            async for deliveries in queue.batches():
-                async with producer.transaction() as txn:
-                    for delivery in deliveries:
-                        txn.send_nowait("shipped", delivery.value)
-                    await txn.ack(deliveries)
+        async with client.producer(transactional_id=process.name, transaction_timeout_ms=3_000) as producer:
+            await ship(client, producer)
 
     async def _copy(self, client, _process, _generator):
         async with (
