@@ -95,7 +95,7 @@ class ClusterSource:
             await context.metadata.refresh()
         if any(topic.standby_source for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
-        return SourceCut(cut.cluster_id, cut.topics, tuple(warnings))
+        return SourceCut(cut.cluster_id, cut.started_ms, cut.topics, tuple(warnings))
 
     def _knows(self, topics: Sequence[CutTopic]) -> bool:
         cache = self._context.cache

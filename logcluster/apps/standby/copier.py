@@ -137,7 +137,7 @@ class Copier:
         stream, journal = self._stream, self._journal
         await stream.check()
         ends = {partition: flow.track.end_offset for partition, flow in stream.flows.items()}
-        time_ms, state = self._context.clock.now_ms(), _State(journal)
+        state = _State(journal)
         cut = await self._cut(state)
         topics = tuple(topic for topic in cut.topics if journal.head.options.selects(topic.name))
         is_whole_cluster = not journal.head.options.topics
@@ -151,12 +151,12 @@ class Copier:
         await stream.remove(partition for partition in stream.flows if partition not in marks)
         await self._topics.run(topics)
         await self._open([partition for partition in marks if partition not in stream.flows], cut.is_consistent)
-        self._aim(topics, marks, ends, time_ms)
+        self._aim(topics, marks, ends, cut.time_ms)
         if is_whole_cluster and topics:
             await self._metadata.run(state.read, await self._returned())
         if (error := await stream.reach_marks()) is not None:
             raise SourceFailed(error)
-        await self._seal(topics, state, time_ms)
+        await self._seal(topics, state, cut.time_ms)
         return topics
 
     async def _cut(self, state: _State) -> SourceCut:

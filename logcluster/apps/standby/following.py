@@ -31,6 +31,8 @@ RETRY_MS: Final = 500
 FAREWELL_MS: Final = 2_000
 CUT_SHARE: Final = 4
 """The source spends at most one part in this many on cuts."""
+CUT_WAIT_MS: Final = 250
+"""This much of a cut does not count: its ten round trips take that long on a busy source, and cost it little."""
 _DENIALS: Final = (
     errors.AuthenticationFailed,
     errors.ClusterAuthorizationFailed,
@@ -185,7 +187,7 @@ class Follower:
             started_ms = self._clock.monotonic_ms()
             await self.copy_cut(None)
             assert self._copier is not None
-            interval_ms = max(self._journal.head.options.interval_ms, CUT_SHARE * self._copier.cut_ms)
+            interval_ms = max(self._journal.head.options.interval_ms, CUT_SHARE * (self._copier.cut_ms - CUT_WAIT_MS))
             await self._clock.sleep_ms(max(0, started_ms + interval_ms - self._clock.monotonic_ms()))
 
     async def copy_cut(self, timeout_ms: int | None) -> tuple[CutTopic, ...]:

@@ -66,10 +66,12 @@ class SourceCut(NamedTuple):
     """The user topics of the source, with the offsets up to which the state that was written with them is valid.
 
     Each topic's `config` has only settings that a logcluster topic accepts. `warnings` are shown by `status`.
+    The cut has everything that was acknowledged before `time_ms`, by the follower's clock.
     Without `is_consistent`, the end offsets may divide a transaction, so markers do not wait for them.
     """
 
     cluster_id: str
+    time_ms: int
     topics: tuple[CutTopic, ...]
     warnings: tuple[str, ...] = ()
     is_consistent: bool = True

@@ -236,7 +236,28 @@ def test_only_cuts_that_are_slow_repeatedly_lengthen_the_interval():
         standby.start_follower(primary, wrap=slowed)
         await primary.world.wait(lambda: not delays_ms, timeout_ms=60_000, what="all cuts have started")
         *others_ms, last_ms = (after - before for before, after in pairwise(starts_ms[: CUTS_TIMED + 2]))
-        assert max(others_ms) < 3_000 and last_ms >= 8_000
+        assert max(others_ms) < 3_000 and last_ms >= 7_000
+
+    play(script)
+
+
+def test_the_lag_stays_short_while_every_cut_waits_for_busy_brokers():
+    async def script(primary, standby):
+        def slowed(source):
+            original = source.cut
+
+            async def cut(write_section):
+                await primary.world.sleep_ms(250)
+                return await original(write_section)
+
+            source.cut = cut
+            return source
+
+        await primary.admin.create_topic("a", partitions=1)
+        async with standby.following(primary, wrap=slowed):
+            for _ in range(100):
+                assert (await standby.status()).lag_ms < 500
+                await primary.world.sleep_ms(50)
 
     play(script)
 

@@ -60,6 +60,7 @@ class _Lease:
             prefix = hashlib.sha256(owner.encode()).digest()[:CUT_OWNER_SIZE_BYTES]
             self.cut_id = prefix + self.cut_id[CUT_OWNER_SIZE_BYTES:]
         self.attempt = pb.CutAttempt(cut_id=self.cut_id)
+        self.attempt_started_ms = 0
         self.is_exporting = False
         self.is_ended = False
         self.compacted: list[pb.CutPartition] = []
@@ -151,12 +152,14 @@ class Cut:
 
     Attributes:
         time_ms: the instant, by the brokers' clocks.
+        started_ms: a time just before it, by the client's clock.
         left_out: the topics that are missing because they are being restored.
         counts: how many offsets, queues, schedules and so on were exported.
     """
 
     cluster_id: str
     time_ms: int
+    started_ms: int
     topics: tuple[CutTopic, ...]
     left_out: tuple[str, ...]
     counts: Mapping[str, int]
@@ -274,6 +277,7 @@ async def _mark(lease: _Lease, broker_ids: Sequence[int]) -> dict[int, pb.Releas
     """Each step completes on all brokers before the next starts, so all marks fall within all holds."""
     hold_ms = min(HOLD_MS_MAX, HOLD_MS_FIRST << min(lease.attempt.number, 8))
     attempt = lease.attempt = pb.CutAttempt(cut_id=lease.cut_id, number=lease.attempt.number + 1)
+    lease.attempt_started_ms = lease.context.clock.now_ms()
     hold = pb.HoldCoordinatorsRequest(attempt=attempt, hold_ms=hold_ms)
     await lease.call_all(broker_ids, "HoldCoordinators", hold, HOLD_MS_MAX)
     await lease.call_all(broker_ids, "MarkPartitions", pb.MarkPartitionsRequest(attempt=attempt), HOLD_MS_MAX)
@@ -315,6 +319,7 @@ async def _export(
     return Cut(
         cluster_id=assembly.cluster_id,
         time_ms=time_ms,
+        started_ms=lease.attempt_started_ms,
         topics=topics,
         left_out=tuple(assembly.left_out),
         counts=export.counts,

@@ -85,7 +85,7 @@ class KafkaSource:
         topic_ids = {topic.name: topic.topic_id for topic in topics}
         records = [_record(one, topic_ids[one.topic], at_ms) for one, at_ms in self._commit_times_ms.items()]
         await write_offsets(write_section, topics, records, time_ms=time_ms)
-        return SourceCut(self._cluster.cluster_id, topics, tuple(warnings), is_consistent=False)
+        return SourceCut(self._cluster.cluster_id, time_ms, topics, tuple(warnings), is_consistent=False)
 
     async def _retry(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
         return await retry(
