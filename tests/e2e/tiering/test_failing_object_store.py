@@ -169,6 +169,9 @@ def test_a_backup_reads_the_bucket_and_restores_a_topic_whose_objects_are_lost(p
         assert result.exit_code == 0, result.output
         return json.loads(result.stdout)
 
+    def brokers_read_bytes():
+        return float(re.search(r"^logcluster_tiering_read_bytes_total (\S+)", topic.page("/metrics"), re.MULTILINE)[1])
+
     with in_s3(proxy, brokers=1) as topic:
         for _ in range(2):
             topic.produce()
@@ -176,7 +179,7 @@ def test_a_backup_reads_the_bucket_and_restores_a_topic_whose_objects_are_lost(p
             facts = backup("create", str(tmp_path))
             assert facts["warnings"] == []
         assert facts["written_bytes"] < 0.6 * facts["size_bytes"]
-        assert parse_metrics(topic.page("/metrics")).total("logcluster_tiering_read_bytes_total") == 0
+        assert brokers_read_bytes() == 0
 
         proxy.fail((404, "NoSuchKey"), only=".segment")
         with pytest.raises(RemoteDataDamaged):
@@ -188,6 +191,7 @@ def test_a_backup_reads_the_bucket_and_restores_a_topic_whose_objects_are_lost(p
         topic.produce()
         topic.wait_tiered()
         assert topic.read() == topic.values
+        until(brokers_read_bytes)
 
 
 def can_read(topic):
