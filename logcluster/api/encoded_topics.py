@@ -10,6 +10,7 @@ from logcluster.core.metadata.chunked_map import Chunk
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.standby_topics import standby_source_of
+from logcluster.core.metadata.tiering_settings import may_have_objects
 from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as pb
@@ -36,6 +37,7 @@ class EncodedTopics:
             topic_id=topic.topic_id,
             internal=is_internal(topic.name),
             read_only=bool(standby_source_of(topic)),
+            tiered=may_have_objects(topic),
         )
         # Joining messages joins their repeated fields.
         return b"".join((head.SerializeToString(), *await self._partitions.of(topic, online=online)))

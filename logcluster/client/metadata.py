@@ -126,6 +126,7 @@ def _topic_facts(topic: metadata_pb2.Topic) -> TopicFacts:
         topic_id=topic.topic_id,
         is_internal=topic.internal,
         is_read_only=topic.read_only,
+        is_tiered=topic.tiered,
         partitions=tuple(_partition_facts(partition) for partition in partitions),
     )
 

@@ -126,6 +126,8 @@ class TopicFacts:
     """Whether the brokers manage the topic."""
     is_read_only: bool = False
     """Whether the topic belongs to a standby, and refuses writes until that is promoted."""
+    is_tiered: bool = False
+    """Whether the topic uses tiered storage, or has used it."""
     partitions: tuple[PartitionFacts, ...] = ()
     """The partitions, ordered by number."""
 

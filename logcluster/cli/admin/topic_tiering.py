@@ -34,10 +34,11 @@ _FIELDS: Final = (
 
 
 async def ask_leaders(settings: Settings, client: Client, topics: Sequence[TopicFacts]) -> Leaders:
-    """Describe the leaders' replicas. A broker that does not respond soon is left out, with a note."""
+    """Describe the leaders' replicas of the tiered topics. A broker that does not respond soon is left out, with a note."""
     import asyncio
 
     led: dict[tuple[bytes, int], ReplicaFacts] = {}
+    topics = [topic for topic in topics if topic.is_tiered]
     names = [topics[0].name] if len(topics) == 1 else []
     deadline = asyncio.get_running_loop().time() + min(WAIT_MS_MAX, settings.timeout_ms // 3) / 1000
 

@@ -9,6 +9,7 @@ from support.sim.tiered_cluster import play_tiered, values
 from logcluster import Timestamp
 from logcluster.broker.replication.reads import find_max_timestamp
 from logcluster.broker.tiering import upload
+from logcluster.cli.admin import topic_tiering
 from logcluster.core.tiering import manifest
 from logcluster.model import errors
 from logcluster.runtime.disk import InlineDisk
@@ -321,3 +322,20 @@ def test_an_unclean_leader_continues_after_the_uploaded_records():
         assert await read_values(cluster) == [*values(27), b"after"]
 
     play_tiered(script, brokers=5)
+
+
+def test_commands_ask_only_the_leaders_of_topics_that_are_or_were_tiered():
+    async def script(cluster):
+        admin = cluster.client.admin
+
+        async def described(name):
+            topics = [await admin.describe_topic(name)]
+            return len(await topic_tiering.ask_leaders(SimpleNamespace(timeout_ms=30_000), cluster.client, topics))
+
+        await admin.create_topic("plain", partitions=1)
+        await filled(cluster)
+        assert (await described("plain"), await described("t")) == (0, 1)
+        await admin.alter_topic("t", {"remote.storage.enable": False})
+        assert await described("t") == 1
+
+    play_tiered(script)

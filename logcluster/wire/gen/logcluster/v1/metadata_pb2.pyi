@@ -281,11 +281,14 @@ class Topic(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     READ_ONLY_FIELD_NUMBER: _builtins.int
+    TIERED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     internal: _builtins.bool
     read_only: _builtins.bool
     """The topic belongs to a standby: it has the setting `standby.source`."""
+    tiered: _builtins.bool
+    """The topic uses tiered storage, or has used it."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -299,10 +302,11 @@ class Topic(_message.Message):
         partitions: _abc.Iterable[Global___Partition] | None = ...,
         error: _errors_pb2.ErrorDetail | None = ...,
         read_only: _builtins.bool = ...,
+        tiered: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "name", b"name", "partitions", b"partitions", "read_only", b"read_only", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "name", b"name", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
