@@ -19,7 +19,7 @@ from logcluster.apps.standby.head import Blob, Head, blob_of, decode_head, encod
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.client import Client
-from logcluster.client.fetching.stored_batches import FetchedBatches
+from logcluster.client.fetching.stored_batches import FetchedBatches, OffsetRange
 from logcluster.client.producer import Producer
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError, NotReady, OffsetOutOfRange, ProducerFenced, StandbyFenced
@@ -39,6 +39,7 @@ REUSE_SIZE_BYTES: Final = 32 << 20
 TRIM_EVERY: Final = 16
 WRITE_TIMEOUT_MS: Final = 15_000
 SETTLE_MS: Final = 1_000
+_INCOMPLETE: Final = "the last write to the standby's journal has not completed"
 _CONFIG: Final = {
     "retention.ms": -1,
     "retention.bytes": -1,
@@ -61,21 +62,29 @@ async def read_head(client: Client, *, is_claimed: bool = False) -> Head | None:
     reader, settled_ms = client.reader(STANDBY_JOURNAL_TOPIC), context.clock.monotonic_ms() + SETTLE_MS
     end_offset: int | None = None
 
-    async def attempt(_left_ms: int) -> Head | None:
-        nonlocal end_offset
+    async def offset_range() -> OffsetRange:
         offsets = (await reader.ranges([HEADS]))[HEADS]
         if isinstance(offsets, LogClusterError):
             raise offsets
+        return offsets
+
+    async def attempt(_left_ms: int) -> Head | None:
+        nonlocal end_offset
+        offsets = await offset_range()
         end_offset = offsets.end if end_offset is None else end_offset
-        offset, value = offsets.start, None
+        offset, value, is_open = offsets.start, None, False
         while offset < offsets.end:
             fetched = _fetched((await reader.fetch({HEADS: offset})).get(HEADS))
             if fetched.stable_offset < end_offset and (is_claimed or context.clock.monotonic_ms() < settled_ms):
-                raise NotReady("the last write to the standby's journal has not completed")
+                raise NotReady(_INCOMPLETE)
+            is_open |= fetched.stable_offset < offsets.end
             for batch in fetched.batches():
                 if batch.state == "committed" and batch.record_count:
                     value = batch
             offset = fetched.next_offset
+        # The older heads are deleted as soon as a commit returns, which is before its marker is written.
+        if value is None and offsets.start and (is_open or await offset_range() != offsets):
+            raise NotReady(_INCOMPLETE)
         return None if value is None else decode_head(value.columns().values[-1] or b"")
 
     head: Head | None = await calls.retry(

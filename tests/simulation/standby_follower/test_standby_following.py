@@ -1,5 +1,6 @@
 """A follower between two simulated clusters."""
 
+import asyncio
 import random
 from itertools import pairwise
 
@@ -9,6 +10,7 @@ from support.sim.standby_pair import play
 
 from logcluster.apps.standby import ClusterSource, follow, journal
 from logcluster.apps.standby.copier import CUTS_TIMED
+from logcluster.apps.standby.head import encode_head
 from logcluster.model import errors
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 
@@ -279,5 +281,25 @@ def test_a_source_that_has_become_another_cluster_deletes_nothing():
         _, follower = standby.start_follower(primary, wrap=replaced)
         assert "has become cluster north" in (await follower).message
         assert list(await standby.logs()) == [("a", 0)]
+
+    play(script)
+
+
+def test_status_waits_for_the_commit_marker_of_the_only_head_that_is_left():
+    """A commit returns before its marker is written, and the older heads are deleted at once."""
+
+    async def script(primary, standby):
+        await primary.admin.create_topic("t", partitions=1)
+        await standby.follow_once(primary)
+        head = encode_head(await journal.read_head(standby.client))
+        async with standby.client.producer(transactional_id="slow") as producer, producer.transaction() as transaction:
+            written = await transaction.send(STANDBY_JOURNAL_TOPIC, head, partition=journal.HEADS)
+            await standby.admin.delete_records({(STANDBY_JOURNAL_TOPIC, journal.HEADS): written.offset})
+            status = asyncio.create_task(standby.status())
+            await standby.world.sleep_ms(3 * journal.SETTLE_MS)
+        assert (await status).cut_time_ms is not None
+        await standby.world.sleep_ms(300)
+        await standby.admin.delete_records({(STANDBY_JOURNAL_TOPIC, journal.HEADS): None})
+        assert await journal.read_head(standby.client) is None
 
     play(script)
