@@ -554,11 +554,26 @@ class PartitionLog:
             probe("storage.retention.deleted_segments")
             self.files.remove_oldest(doomed)
             self.advance_log_start(doomed[-1].next_offset)
-            self._snapshots.remove_below(self.log_start_offset)
+            self._snapshots.remove_below(doomed[-1].next_offset)
 
         with self._segments.changing_files():
             self._health.on_disk(delete)
         return [DeletedSegment(segment.base_offset, segment.next_offset, segment.size_bytes) for segment in doomed]
+
+    def close_hidden_segments(self, high_watermark: int) -> int | None:
+        """Close the segments that lie wholly below the log start, and return their end; None if there are none.
+
+        Raises: as `truncate_to`.
+        """
+        self._health.check_usable()
+        segments, limit = self._segments.segments, min(high_watermark, self.log_start_offset)
+        last = next((one for one in reversed(segments) if one.size_bytes and one.next_offset <= limit), None)
+        if last is None:
+            return None
+        if last is segments[-1]:
+            with self._segments.changing_files():
+                self._health.on_disk(lambda: self._roll(last))
+        return last.next_offset
 
     def take_trash(self) -> list[str]:
         """Paths of renamed files that nobody has removed yet; they are the caller's to remove."""
@@ -574,6 +589,10 @@ class PartitionLog:
         self._health.check_usable()
         if self._segments.segments:
             self._health.on_disk(lambda: self._snapshots.write(offset, payload))
+
+    def sync_producer_snapshot(self, offset: int) -> None:
+        """Make the snapshot at an offset durable. Blocks; on any thread. Raises as `write_producer_snapshot`."""
+        self._health.on_disk(lambda: self._snapshots.sync(offset))
 
     def latest_producer_snapshot(self, offset_max: int | None = None) -> tuple[int, bytes] | None:
         """The newest sound snapshot at or below `offset_max` (default: the log end), with its offset."""

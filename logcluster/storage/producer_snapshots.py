@@ -2,8 +2,10 @@
 
     magic 4 | offset 8 | crc32 of the payload 4 | payload
 
-A snapshot is derived data and is not synced. If one is missing or damaged, more batch headers are replayed from an
-earlier one. A snapshot removed by a truncation must never reappear, so the log syncs the directory in that case.
+A snapshot is derived data, and is synced only if it has to outlast its batches. If one is missing or damaged, more
+batch headers are replayed from an earlier one.
+
+A snapshot removed by a truncation must never reappear, so the log syncs the directory in that case.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import struct
 import zlib
 from bisect import insort
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 from logcluster.model.probes import probe
@@ -64,6 +67,16 @@ class ProducerSnapshots:
             return
         if offset not in self._offsets:
             insort(self._offsets, offset)
+
+    def sync(self, offset: int) -> None:
+        """Make a snapshot durable, on any thread. There is none if the disk was full, or the log was removed since."""
+        with suppress(FileNotFoundError):
+            file = self._filesystem.open(join(self._directory, _name(offset)))
+            try:
+                file.sync()
+            finally:
+                file.close()
+            self._filesystem.sync_dir(self._directory)
 
     def latest(self, offset_max: int) -> tuple[int, bytes] | None:
         """The newest sound snapshot at or below `offset_max`."""

@@ -133,8 +133,7 @@ class Following(Role[int]):
             log.append_across_start(data, headers, now_ms=wall_ms)
             log.high_watermark = replica.high_watermark
             if len(replica.producers):  # the snapshot from the leader was removed with the empty segment
-                base_offset = headers[0].base_offset
-                log.write_producer_snapshot(base_offset, replica.producers.encode_snapshot(base_offset))
+                replica.save_leaders_producers(headers[0].base_offset)
         else:
             log.append(data, headers, allow_gap=True, now_ms=wall_ms)
         replica.replicated_record_count += sum([header.record_count for header in headers])

@@ -20,7 +20,8 @@ def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int)
         CorruptLog: the log is damaged.
     """
     producers.clear()
-    offset = log.log_start_offset
+    # Batches below the log start may still be in the object store, so their producers count too.
+    offset = log.files.segments.segments[0].base_offset if log.size_bytes else log.log_start_offset
     known_offset = 0  # the snapshot speaks for everything below
     snapshot = log.latest_producer_snapshot()
     if snapshot is not None:
@@ -34,7 +35,6 @@ def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int)
         return
     probe("producer.state.replayed_from_log")
     for header, marker in log.transactions.batches_from(offset):
-        # The first one may begin below the log start: what is left of it can be sent again, too.
         if header.producer_id >= 0 and header.base_offset >= known_offset:
             producers.record(
                 header.producer_id,

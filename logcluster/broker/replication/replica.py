@@ -227,6 +227,12 @@ class Replica:
         """A segment begins: remember the producers up to here, so that a restart replays little."""
         self.log.write_producer_snapshot(base_offset, self.producers.encode_snapshot(base_offset))
 
+    def ensure_snapshot(self, offset: int) -> None:
+        """Write the snapshot at the end of a segment below the log start again, if a power failure has lost it."""
+        snapshot = self.log.latest_producer_snapshot(offset)
+        if snapshot is None or snapshot[0] != offset:
+            self.log.write_producer_snapshot(offset, self.producers.below(offset).encode_snapshot(offset))
+
     # -- cutting -------------------------------------------------------------------------------------------------
 
     def truncate_to(self, offset: int) -> int:
@@ -253,7 +259,12 @@ class Replica:
         if producers:
             probe("producer.state.taken_from_leader")
             self.producers.load_snapshot(producers, now_ms=self.clock.monotonic_ms())
-            self.log.write_producer_snapshot(offset, producers)
+            self.save_leaders_producers(offset)
+
+    def save_leaders_producers(self, offset: int) -> None:
+        """Store the producer state of a log that begins at `offset`. It is synced, because no batch can rebuild it."""
+        self.log.write_producer_snapshot(offset, self.producers.encode_snapshot(offset))
+        self.log.sync_producer_snapshot(offset)
 
     def _after_truncation(self, log_end_offset: int) -> None:
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -20,6 +21,7 @@ from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.replica import Replica
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicIdPartition
@@ -129,7 +131,7 @@ class ReplicaUpkeep:
             if now_ms >= self._next_epochs_ms:
                 self._write_epochs()
             if self._trimmed:
-                self._delete_trimmed()
+                await self._delete_trimmed()
             await self.look_at_space(now_ms)
             if self._trash and self._trash[-1][0] == AT_ONCE:
                 await self._empty_trash(now_ms)
@@ -162,12 +164,34 @@ class ReplicaUpkeep:
             self._flusher.write_epochs(partition)
         del self._held_back[:count]
 
-    def _delete_trimmed(self) -> None:
+    async def _delete_trimmed(self) -> None:
         for key in list(islice(self._trimmed, TRIMMED_PER_TURN)):
             del self._trimmed[key]
             partition = self._hosted.by_id.get(key)
-            if partition is not None and partition.log.failure is None:
+            if partition is None or partition.log.failure is not None:
+                continue
+            if partition.replica.is_tiered:
+                with suppress(LogClusterError):  # the directory has stopped, and says so itself
+                    await self._delete_given_up(partition.replica)
+            else:
                 self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
+
+    async def _delete_given_up(self, replica: Replica) -> None:
+        """Delete the segments of a tiered partition that its leader has given up.
+
+        Their records stay readable, so a producer that repeats one must be recognized even after a power failure.
+        """
+        log = replica.log
+        end_offset = log.close_hidden_segments(replica.last_stable_offset)
+        if end_offset is None:
+            return
+        if len(replica.producers):
+            replica.ensure_snapshot(end_offset)
+            await self._disk.run(partial(log.sync_producer_snapshot, end_offset))
+        failpoint("replication.upkeep.before_retention")
+        log.apply_retention(self._clock.now_ms(), high_watermark=end_offset, retention_ms=None, retention_bytes=None)
+        # A minute of uploaded segments could be many times the local retention.
+        self._trash.append((AT_ONCE, log.take_trash()))
 
     async def look_at_space(self, now_ms: int) -> None:
         """Find out whether the disk has room, and make some when it is short."""
@@ -252,24 +276,21 @@ class ReplicaUpkeep:
         self._collect_trash(now_ms)
 
     def apply_retention_to(self, partition: Partition, *, wall_ms: int) -> None:
-        """Delete old segments of one partition. Of a tiered one, only those that its leader has given up."""
+        """Delete old segments of one partition. A tiered one is left to `_delete_given_up`, in a later turn."""
         log = partition.log
+        if partition.replica.is_tiered:
+            if log.size_bytes and log.files.segments.segments[0].next_offset <= log.log_start_offset:
+                self.note_trimmed(partition.topic_id_partition)
+            return
         failpoint("replication.upkeep.before_retention")
-        is_tiered = partition.replica.is_tiered
-        try:
+        with suppress(LogClusterError):  # the directory has stopped, and says so itself
             log.apply_retention(
                 wall_ms,
                 high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
-                retention_ms=None if is_tiered else log.config.retention_ms,
-                retention_bytes=None if is_tiered else log.config.retention_bytes,
+                retention_ms=log.config.retention_ms,
+                retention_bytes=log.config.retention_bytes,
                 release=partial(self.released_offset, partition),
             )
-        except LogClusterError:
-            return  # the directory has stopped, and says so itself
-        if is_tiered and (paths := log.take_trash()):
-            self._trash.append(
-                (AT_ONCE, paths)
-            )  # a minute of uploaded segments could be many times the local retention
 
     def released_offset(self, partition: Partition, offset: int) -> int:
         """The offset below which retention may delete records now, given the one below which it wants to."""

@@ -65,8 +65,8 @@ ABLATIONS: Final = (
         patch=Patch(
             Edit(
                 producer_recovery.load_producers,
-                "    offset = log.log_start_offset\n",
-                "    offset = log.log_start_offset\n    return\n",
+                "    snapshot = log.latest_producer_snapshot()\n",
+                "    return\n",
             )
         ),
     ),
