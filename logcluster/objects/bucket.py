@@ -124,7 +124,8 @@ class Bucket:
         status = found[1] if (found := re.search(r"status(?: code)?: (\d{3})", text)) else ""
         answer = " ".join(part for part in (status, code) if part)
         if code in _NO_BUCKET_CODES or (status == "404" and code != "NoSuchUpload"):
-            return f"bucket {bucket!r} does not exist at {service}", "create the bucket, or check its name"
+            hint = "check its name; create the bucket only if the cluster has never uploaded to it"
+            return f"bucket {bucket!r} does not exist at {service}", hint
         if status in {"401", "403"}:
             return (
                 f"{service} denied access ({answer})",

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
+from typing import Final
 
 from logcluster.core.tiering.blocks import Block, BlockEntry, decode_block, decode_index
-from logcluster.core.tiering.manifest import Extent, Listing, count_below, decode_listing
+from logcluster.core.tiering.manifest import Extent, Listing, decode_listing
 from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.objects.store import ObjectStore
 from logcluster.record.compression import Buffer
+
+MISSING_HINT: Final = "check that all brokers have the same tiering.url, and that the store was not replaced or emptied"
 
 
 class RemotePartition:
@@ -27,18 +30,8 @@ class RemotePartition:
         path = self.path(name)
         data = await self.store.get(path)
         if data is None:
-            raise RemoteStorageUnavailable(
-                f"object {path} is missing from the object store",
-                hint="check that all brokers have the same tiering.url, and that nothing else deletes objects there",
-            )
+            raise RemoteStorageUnavailable(f"object {path} is missing from the store", hint=MISSING_HINT, object=path)
         return decode_listing(path, data)
-
-    async def segments(self, manifest: Listing, start_offset: int = 0) -> AsyncIterator[Extent]:
-        """Yield the segments that end after `start_offset`, in order."""
-        for extent in manifest[count_below(manifest, start_offset) :]:
-            listing = await self.listing(extent.name) if extent.is_page else (extent,)
-            for segment in listing[count_below(listing, start_offset) :]:
-                yield segment
 
     async def index(self, segment: Extent) -> tuple[BlockEntry, ...]:
         path = self.path(segment.name)

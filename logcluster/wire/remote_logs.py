@@ -17,6 +17,7 @@ def remote_log_to_pb(remote_log: RemoteLog) -> pb.RemoteLog:
         size_bytes=remote_log.size_bytes,
         segment_count=remote_log.segment_count,
         manifest=remote_log.manifest,
+        max_timestamp_ms=remote_log.max_timestamp_ms,
     )
 
 
@@ -29,6 +30,7 @@ def remote_log_from_pb(message: pb.RemoteLog) -> RemoteLog:
         size_bytes=message.size_bytes,
         segment_count=message.segment_count,
         manifest=message.manifest,
+        max_timestamp_ms=message.max_timestamp_ms if message.HasField("max_timestamp_ms") else None,
     )
 
 

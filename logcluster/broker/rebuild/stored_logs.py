@@ -78,6 +78,7 @@ async def _examine(folder: RemotePartition, name: str, revision: int, names: Set
         size_bytes=sum(extent.size_bytes for extent in manifest),
         segment_count=sum(extent.segment_count for extent in manifest),
         manifest=name,
+        max_timestamp_ms=max(extent.max_timestamp_ms for extent in manifest),
     )
     return StoredLog(remote_log, sum(one.is_page or one.name not in names for one in segments))
 

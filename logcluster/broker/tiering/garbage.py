@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.core.tiering.names import can_be_listed_later, parse_name
 from logcluster.model.probes import probe
 from logcluster.model.tiering.remote_log import RemoteLog
-from logcluster.objects.remote_partition import RemotePartition
 
 DELETED_AT_ONCE_MAX: Final = 1_000
 
 
-async def sweep(folder: RemotePartition, remote: RemoteLog, *, leader_epoch: int) -> tuple[int, bool]:
+async def sweep(folder: LeaderFolder, remote: RemoteLog, *, leader_epoch: int) -> tuple[int, bool]:
     """Delete the garbage of failed uploads, deposed leaders and interrupted deletions. Other files are left alone.
 
     This is safe for any committed state of a leadership, even an outdated one.
@@ -23,10 +23,10 @@ async def sweep(folder: RemotePartition, remote: RemoteLog, *, leader_epoch: int
     # Hashes take a third of the memory of names. A collision only keeps garbage.
     listed = {hash(remote.manifest)}
     if remote.manifest:
-        manifest = await folder.listing(remote.manifest)
-        listed.update(hash(extent.name) for extent in manifest)
-        async for segment in folder.segments(manifest):
-            listed.add(hash(segment.name))
+        for extent in await folder.manifest(remote):
+            listed.add(hash(extent.name))
+            if extent.is_page:
+                listed.update(hash(segment.name) for segment in await folder.page(extent))
     garbage: list[str] = []
     count, has_undecided = 0, False
     async for path in folder.store.names(folder.folder):

@@ -2,15 +2,18 @@
 
 A segment that is missing is damage only if it is still committed. A deposed leader cannot know that: its successor may
 have expired and deleted the segment. The controller is therefore asked after the failure, and before a reader is told.
+The manifest must be in the store too. If it is not, the store was probably replaced, and no record is lost.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replica_manager import ReplicaManager
+from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.broker.tiering.ports import RemoteLogCommitter
 from logcluster.broker.tiering.status import TieringStatus
 from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, RemoteDataDamaged, RemoteStorageUnavailable
@@ -22,8 +25,15 @@ Value = TypeVar("Value")
 class ReadFailures:
     """The failed reads of one broker."""
 
-    def __init__(self, replicas: ReplicaManager, committer: RemoteLogCommitter, status: TieringStatus) -> None:
+    def __init__(
+        self,
+        replicas: ReplicaManager,
+        folder_of: Callable[[Replica], LeaderFolder],
+        committer: RemoteLogCommitter,
+        status: TieringStatus,
+    ) -> None:
         self._replicas = replicas
+        self._folder_of = folder_of
         self._committer = committer
         self._status = status
 
@@ -33,6 +43,9 @@ class ReadFailures:
             return await load()
         except RemoteDataDamaged:
             await self._confirm(replica)
+            if replica.remote.has_records:
+                with suppress(RemoteDataDamaged):  # a damaged manifest is in the store too
+                    await self._folder_of(replica).manifest(replica.remote)
             raise
 
     def reported(self, replica: Replica, error: LogClusterError) -> LogClusterError:

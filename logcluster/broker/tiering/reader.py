@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 from logcluster.broker.replication.ports import ReplicaRead
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.tiering.cache import LoadingCache
+from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.broker.tiering.read_failures import ReadFailures
 from logcluster.broker.tiering.status import TieringStatus
 from logcluster.broker.tiering.timestamps import find_in_store
@@ -26,7 +27,7 @@ from logcluster.core.tiering.lookup import extent_at, never_uploaded
 from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing
 from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.model.limits import MIB
-from logcluster.objects.remote_partition import BlockRun, RemotePartition
+from logcluster.objects.remote_partition import BlockRun
 from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -58,7 +59,7 @@ class RemoteReader:
 
     def __init__(
         self,
-        folder_of: Callable[[Replica], RemotePartition],
+        folder_of: Callable[[Replica], LeaderFolder],
         status: TieringStatus,
         failures: ReadFailures,
         *,
@@ -131,11 +132,12 @@ class RemoteReader:
         self, replica: Replica, timestamp_ms: int | None, offsets: range
     ) -> TimestampOffset | None:
         while True:
-            remote, folder = replica.remote, self._folder_of(replica)
+            remote = replica.remote
             offsets = range(max(offsets.start, replica.start_offset), offsets.stop)
-            if not (offsets and remote.has_records):
+            if not (offsets and remote.has_records) or (timestamp_ms is not None and remote.is_before(timestamp_ms)):
                 return None
-            search = partial(find_in_store, folder, remote.manifest, offsets, timestamp_ms, self._clock, self._disk)
+            folder = self._folder_of(replica)
+            search = partial(find_in_store, folder, remote, offsets, timestamp_ms, self._clock, self._disk)
             try:
                 found = await self._failures.checked(replica, search)
             except LogClusterError as error:
@@ -157,7 +159,7 @@ class RemoteReader:
             self._raise_gap(replica, never_uploaded(range(remote.end_offset, replica.log.log_start_offset)))
             return None
         extent_count = remote.segment_count // PAGE_SEGMENTS + min(remote.segment_count, PAGE_SEGMENTS)
-        listing = self._listing(replica, folder, remote.manifest, extent_count)
+        listing = self._listing(replica, folder.path(remote.manifest), extent_count, partial(folder.manifest, remote))
         while listing is not None:
             try:
                 extent = extent_at(listing, offset)
@@ -170,7 +172,9 @@ class RemoteReader:
                 if index is None:
                     return None
                 return extent, index, bisect_right(index, offset, key=attrgetter("next_offset"))
-            listing = self._listing(replica, folder, extent.name, extent.segment_count)
+            listing = self._listing(
+                replica, folder.path(extent.name), extent.segment_count, partial(folder.page, extent)
+            )
         return None
 
     def _raise_gap(self, replica: Replica, gap: RemoteDataDamaged) -> None:
@@ -181,9 +185,10 @@ class RemoteReader:
 
         self._indexed(replica, (replica.topic_id_partition, gap.message), _ENTRY_SIZE_BYTES, load)
 
-    def _listing(self, replica: Replica, folder: RemotePartition, name: str, extent_count: int) -> Listing | None:
-        size_bytes = extent_count * _EXTENT_SIZE_BYTES
-        return self._indexed(replica, folder.path(name), size_bytes, partial(folder.listing, name))
+    def _listing(
+        self, replica: Replica, path: str, extent_count: int, load: Callable[[], Awaitable[Listing]]
+    ) -> Listing | None:
+        return self._indexed(replica, path, extent_count * _EXTENT_SIZE_BYTES, load)
 
     def _indexed(
         self, replica: Replica, key: Hashable, size_bytes: int, load: Callable[[], Awaitable[Value]]

@@ -9,7 +9,9 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.tiering import local_log
+from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.broker.tiering.led_partition import LedPartition
+from logcluster.broker.tiering.location import LocationCheck
 from logcluster.broker.tiering.ports import RemoteLogCommitter, StoreSharing
 from logcluster.broker.tiering.read_failures import ReadFailures
 from logcluster.broker.tiering.reader import RemoteReader
@@ -17,7 +19,6 @@ from logcluster.broker.tiering.status import TieringStatus
 from logcluster.broker.tiering.writer import Services
 from logcluster.core.tiering.names import partition_folder
 from logcluster.model.errors import RemoteStorageUnavailable
-from logcluster.objects.remote_partition import RemotePartition
 from logcluster.objects.store import ObjectStore
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.loop_budget import in_turns
@@ -57,6 +58,7 @@ class Tiering:
             folder_of=self._folder_of,
             committer=committer,
             sharing=sharing,
+            location=LocationCheck(lambda: replicas.hosted.image),
             entropy=entropy,
             status=self.status,
             turns=asyncio.Semaphore(uploads_max),
@@ -65,7 +67,7 @@ class Tiering:
         self._reader = RemoteReader(
             self._folder_of,
             self.status,
-            ReadFailures(replicas, committer, self.status),
+            ReadFailures(replicas, self._folder_of, committer, self.status),
             cache_bytes_max=cache_bytes_max,
             clock=replicas.clock,
             disk=replicas.disk,
@@ -79,13 +81,14 @@ class Tiering:
     async def close(self) -> None:
         await self._scope.close()
 
-    def _folder_of(self, replica: Replica) -> RemotePartition:
+    def _folder_of(self, replica: Replica) -> LeaderFolder:
         if self._store is None:
             raise RemoteStorageUnavailable(
                 f"broker {self._replicas.broker_id} has no object store",
                 hint="set tiering.url on every broker, and restart it",
             )
-        return RemotePartition(self._store, partition_folder(self._replicas.cluster_id, replica.topic_id_partition))
+        folder = partition_folder(self._replicas.cluster_id, replica.topic_id_partition)
+        return LeaderFolder(self._store, folder, replica.topic_partition)
 
     async def _run(self) -> None:
         hosted, clock = self._replicas.hosted, self._replicas.clock

@@ -44,6 +44,10 @@ def kind_of(operation: Operation, error: LogClusterError) -> Kind:
     return "damaged" if isinstance(error, RemoteDataDamaged) else operation
 
 
+def _is_same_object(one: LogClusterError, other: LogClusterError) -> bool:
+    return "object" in one.facts and one.facts["object"] == other.facts.get("object")
+
+
 @dataclass(slots=True)
 class TieringStatus:
     """The counters of one broker, and the state of the tiered partitions that it leads.
@@ -72,8 +76,14 @@ class TieringStatus:
         """Record a failure. Only the first of a series is logged."""
         self.errors[operation] += 1
         error = error.with_traceback(None)
+        # A manifest or page that fails both is reported once, as a write, which is repeated until it succeeds.
+        if operation == "write":
+            self._forget_reads_of(partition, error)
+        elif (write := self.problems.get((partition, "write"))) is not None and _is_same_object(write.error, error):
+            return
         first, after = error.facts.get("first_offset"), error.facts.get("next_offset")
-        if isinstance(error, RemoteDataDamaged) and isinstance(first, int) and isinstance(after, int):
+        is_damage = operation == "read" and isinstance(error, RemoteDataDamaged)
+        if is_damage and isinstance(first, int) and isinstance(after, int):
             self.problems.pop((partition, "read"), None)  # the store responds
             known = self.damage.setdefault(partition, {})
             is_first = known.pop(range(first, after), None) is None
@@ -97,6 +107,16 @@ class TieringStatus:
         """Deleted records are no longer damaged."""
         if partition in self.damage:
             self._forget_damage(partition, lambda offsets: offsets.stop <= start_offset)
+        if (problem := self.problems.get((partition, "read"))) is not None:
+            after = problem.error.facts.get("next_offset")
+            if isinstance(after, int) and after <= start_offset:
+                del self.problems[partition, "read"]
+
+    def _forget_reads_of(self, partition: TopicPartition, error: LogClusterError) -> None:
+        if (known := self.damage.get(partition)) is not None:
+            self._forget_damage(partition, lambda offsets: _is_same_object(known[offsets].error, error))
+        if (read := self.problems.get((partition, "read"))) is not None and _is_same_object(read.error, error):
+            del self.problems[partition, "read"]
 
     def _forget_damage(self, partition: TopicPartition, is_over: Callable[[range], bool]) -> bool:
         known = self.damage.pop(partition)

@@ -10,10 +10,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Final, TypeVar
 
+from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.core.tiering.blocks import BlockEntry
 from logcluster.core.tiering.manifest import Extent, Listing
 from logcluster.model.errors import RemoteStorageUnavailable
-from logcluster.objects.remote_partition import RemotePartition
+from logcluster.model.tiering.remote_log import RemoteLog
 from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
 from logcluster.record.timestamps import NO_TIMESTAMP
@@ -26,10 +27,10 @@ REQUEST_MS_MAX: Final = 4_000
 
 
 async def find_in_store(
-    folder: RemotePartition, manifest: str, offsets: range, timestamp_ms: int | None, clock: Clock, disk: DiskExecutor
+    folder: LeaderFolder, remote: RemoteLog, offsets: range, timestamp_ms: int | None, clock: Clock, disk: DiskExecutor
 ) -> TimestampOffset | None:
-    """Search as `RemoteReads.find_timestamp`. Raises as `RemotePartition`."""
-    search = _RemoteTimestamps(folder, await _in_time(folder.listing(manifest)), offsets, disk)
+    """Search as `RemoteReads.find_timestamp`. Raises as `LeaderFolder`."""
+    search = _RemoteTimestamps(folder, await _in_time(folder.manifest(remote)), offsets, disk)
     return await (search.find_newest() if timestamp_ms is None else search.find(timestamp_ms, now_ms=clock.now_ms()))
 
 
@@ -44,7 +45,7 @@ async def _in_time(request: Awaitable[Value]) -> Value:
 class _RemoteTimestamps:
     """Searches one range of offsets."""
 
-    def __init__(self, folder: RemotePartition, manifest: Listing, offsets: range, disk: DiskExecutor) -> None:
+    def __init__(self, folder: LeaderFolder, manifest: Listing, offsets: range, disk: DiskExecutor) -> None:
         self._folder = folder
         self._manifest = manifest
         self._offsets = offsets
@@ -90,7 +91,7 @@ class _RemoteTimestamps:
             return part.next_offset > self._offsets.start and part.base_offset < self._offsets.stop and is_wanted(part)
 
         for extent in filter(visit, self._manifest):
-            page = await _in_time(self._folder.listing(extent.name)) if extent.is_page else None
+            page = await _in_time(self._folder.page(extent)) if extent.is_page else None
             for segment in (extent,) if page is None else filter(visit, page):
                 for entry in filter(visit, await _in_time(self._folder.index(segment))):
                     yield (await _in_time(self._folder.block(segment, entry))).batches

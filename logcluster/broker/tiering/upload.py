@@ -68,6 +68,7 @@ class Revision:
             size_bytes=sum(extent.size_bytes for extent in manifest),
             segment_count=sum(extent.segment_count for extent in manifest),
             manifest="",
+            max_timestamp_ms=max((extent.max_timestamp_ms for extent in manifest), default=None),
         )
         if not manifest:
             return proposed

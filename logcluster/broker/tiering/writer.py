@@ -16,14 +16,15 @@ from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.broker.replication.sizes import bytes_from
 from logcluster.broker.tiering import local_log
+from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.broker.tiering.garbage import sweep
+from logcluster.broker.tiering.location import LocationCheck
 from logcluster.broker.tiering.ports import RemoteLogCommitter, StoreSharing
 from logcluster.broker.tiering.status import TieringStatus
 from logcluster.broker.tiering.upload import OBJECT_SIZE_BYTES, Revision
 from logcluster.core.tiering.manifest import Extent, Listing, count_below, expired_offset
 from logcluster.model.probes import probe
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
-from logcluster.objects.remote_partition import RemotePartition
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
@@ -44,9 +45,10 @@ class Services:
     """
 
     replicas: ReplicaManager
-    folder_of: Callable[[Replica], RemotePartition]
+    folder_of: Callable[[Replica], LeaderFolder]
     committer: RemoteLogCommitter
     sharing: StoreSharing
+    location: LocationCheck
     entropy: Entropy
     status: TieringStatus
     turns: asyncio.Semaphore
@@ -123,6 +125,8 @@ class RemoteWriter:
         replica, status = self._replica, self._services.status
         base, revision = replica.remote, self._revision()
         manifest = await self._load_manifest() if base.has_records else ()
+        if not manifest:
+            await self._check_location()
         segments: list[Extent] = []
         size_bytes = 0
         while len(segments) < SEGMENTS_PER_REVISION_MAX and size_bytes < OBJECT_SIZE_BYTES:
@@ -184,7 +188,7 @@ class RemoteWriter:
         start_offset, oldest = base.start_offset, None
         if manifest:
             first = manifest[0]
-            head = await folder.listing(first.name) if first.is_page else manifest
+            head = await folder.page(first, stops_uploads=True) if first.is_page else manifest
             start_offset = self._first_kept_offset(head, sum(extent.size_bytes for extent in manifest))
             count = count_below(head, start_offset)
             dropped += [segment.name for segment in head[:count]]
@@ -211,11 +215,14 @@ class RemoteWriter:
 
     async def _load_manifest(self) -> Listing:
         """Always read the store, so that a location that has lost its objects receives no more."""
-        name = self._replica.remote.manifest
-        manifest = await self._services.folder_of(self._replica).listing(name)
-        if self._manifest != name:
-            self._manifest, self._oldest = name, None
+        remote = self._replica.remote
+        manifest = await self._services.folder_of(self._replica).manifest(remote)
+        if self._manifest != remote.manifest:
+            self._manifest, self._oldest = remote.manifest, None
         return manifest
+
+    async def _check_location(self) -> None:
+        await self._services.location.check(self._services.folder_of(self._replica).store)
 
     async def _replace_manifest(
         self, base: RemoteLog, revision: Revision, manifest: Listing, *, start_offset: int, dropped: list[str]
@@ -223,8 +230,10 @@ class RemoteWriter:
         """Commit the revision after `base`, and delete the objects that it no longer lists."""
         folder, status = self._services.folder_of(self._replica), self._services.status
         proposed = await revision.finish(manifest, start_offset=start_offset)
-        if base.has_records:
-            await folder.listing(base.manifest)  # the location may have been replaced during the uploads
+        if base.has_records:  # the location may have been replaced during the uploads
+            await folder.manifest(base)
+        elif manifest:
+            await self._check_location()
         if not await self.commit(proposed):
             probe("tiering.commit.overtaken")
             self.sweep_soon()

@@ -18,6 +18,7 @@ class RemoteLog:
         last_leader_epoch: the leader epoch of that batch.
         size_bytes: the size of the batches in all listed objects.
         manifest: the manifest's name within the partition's folder; empty if no object is listed.
+        max_timestamp_ms: the largest timestamp in all listed objects; None if it is not known.
     """
 
     start_offset: int = 0
@@ -27,6 +28,7 @@ class RemoteLog:
     size_bytes: int = 0
     segment_count: int = 0
     manifest: str = ""
+    max_timestamp_ms: int | None = None
 
     @property
     def has_records(self) -> bool:
@@ -37,6 +39,10 @@ class RemoteLog:
     def covered_offset(self) -> int:
         """Every record below it is either in the store or deleted, so no replica has to keep it."""
         return max(self.start_offset, self.end_offset)
+
+    def is_before(self, timestamp_ms: int) -> bool:
+        """Whether every uploaded record is known to be older than a time."""
+        return self.max_timestamp_ms is not None and self.max_timestamp_ms < timestamp_ms
 
     def merge(self, other: RemoteLog) -> RemoteLog:
         """Combine the later revision with the higher start offset. Of equal revisions, this one wins."""

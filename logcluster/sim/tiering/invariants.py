@@ -211,7 +211,8 @@ class RemoteLogs:
                 self.report("remote-log-mismatch", tracked, f"a segment starts at {base_offset}, not at {end_offset}")
         totals = (len(segments), sum(segment.size_bytes for segment in segments))
         has_wrong_end = bool(segments or remote.has_records) and bounds[-1][1] != remote.end_offset
-        if has_wrong_end or totals != (remote.segment_count, remote.size_bytes):
+        newest_ms = max((segment.max_timestamp_ms for segment in segments), default=None)
+        if has_wrong_end or totals != (remote.segment_count, remote.size_bytes) or newest_ms != remote.max_timestamp_ms:
             self.report("remote-log-mismatch", tracked, f"{remote} does not describe {segments}")
         for segment in segments:
             path = f"{tracked.folder}/{segment.name}"

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from support.sim.tiered_cluster import play_tiered
+from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster import Timestamp
 from logcluster.broker.replication.reads import find_by_timestamp, read_batches
@@ -12,16 +12,10 @@ from logcluster.broker.tiering import problems
 from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.runtime.disk import InlineDisk
 from logcluster.sim.tiering import store
-from logcluster.wire.status import error_from_detail
 
 
 def damage_warnings(node):
     return [one for one in node.node.component_warnings() if one.check == "tiering-damaged"]
-
-
-async def fetch_error(cluster, offset, topic="t"):
-    answers = await cluster.fetch(offset, topic=topic, max_wait_ms=5_000)
-    return error_from_detail(answers[topic].error)
 
 
 @pytest.mark.parametrize("is_by_time", [False, True])
@@ -65,7 +59,7 @@ def test_a_local_start_beyond_the_known_uploads_is_damage_only_if_the_controller
         assert (await cluster.fetch(6, max_wait_ms=5_000))["t"].batches
         assert not damage_warnings(cluster.leader_node())
         replica.remote = replace(committed, end_offset=3)
-        assert "never uploaded" in (await fetch_error(cluster, 6)).message
+        assert "never uploaded" in (await cluster.fetch_error(6)).message
 
     play_tiered(script)
 
@@ -79,10 +73,10 @@ def test_damage_names_its_partition_and_stays_known_until_it_is_repaired_or_dele
         await cluster.fill()
         paths = [cluster.segment_at(offset) for offset in (3, 9)]
         lost = {path: cluster.bucket.objects.pop(path) for path in paths}
-        error = await fetch_error(cluster, 4)
+        error = await cluster.fetch_error(4)
         assert isinstance(error, RemoteDataDamaged) and error.message.startswith("t-0: offsets 3 to 5 ")
         assert (error.facts["topic"], error.facts["partition"]) == ("t", "0")
-        await fetch_error(cluster, 9)
+        await cluster.fetch_error(9)
         assert (await cluster.fetch(0, max_wait_ms=5_000))["t"].batches
         both = [("damaged", "offsets 3 to 5"), ("damaged", "offsets 9 to 1")]
         assert await known("t") == both and len(damage_warnings(cluster.leader_node())) == 2
@@ -104,7 +98,7 @@ def test_each_damaged_partition_has_its_own_hint(monkeypatch):
         for topic, offset in (("t", 3), ("u", 9)):
             await cluster.fill(topic=topic)
             del cluster.bucket.objects[cluster.segment_at(offset, topic)]
-            await fetch_error(cluster, offset, topic)
+            await cluster.fetch_error(offset, topic)
         first, second = damage_warnings(cluster.leader_node())
         assert "t-0" in first.message and "u-0" not in first.message and "continue at offset 6" in first.hint
         assert "u-0" in second.message and "continue at offset 12" in second.hint
@@ -150,5 +144,33 @@ def test_lookups_by_time_explain_an_outage(is_hanging, caplog, monkeypatch):
             assert "RemoteStorageUnavailable" in caplog.text
         assert await LOOKUPS["list"](cluster.client) == [0]
         assert not [one for one in cluster.leader_node().node.component_warnings() if one.check == "tiering-read"]
+
+    play_tiered(script)
+
+
+def test_a_time_after_all_uploaded_records_is_found_without_the_store():
+    async def script(cluster):
+        async def look_up(timestamp_ms):
+            replica = cluster.leader
+            search = find_by_timestamp(replica, timestamp_ms, InlineDisk(), end_offset=replica.high_watermark)
+            return (await cluster.leader_node().process.spawn(search, name="read")).offset
+
+        await cluster.create()
+        now_ms = cluster.leader.clock.now_ms()
+        await cluster.send(values(1), timestamp_ms=now_ms - 10)  # the newest is not in the last segment
+        await cluster.send(values(8, 1), timestamp_ms=now_ms - 1_000)
+        await cluster.send(values(1, 9), timestamp_ms=now_ms)
+        await cluster.wait(lambda: cluster.leader.log.log_start_offset == 9)
+        node = cluster.leader_node()
+        await node.stop()
+        node.start()
+        await cluster.wait(lambda: cluster.leader.high_watermark == 10)
+        with cluster.outage("down"):
+            assert await look_up(now_ms - 9) == 9
+            with pytest.raises(RemoteStorageUnavailable):
+                await look_up(now_ms - 10)
+        assert await look_up(now_ms - 10) == 0
+        cluster.leader.remote = replace(cluster.leader.remote, max_timestamp_ms=None)
+        assert await look_up(now_ms - 10) == 0
 
     play_tiered(script)

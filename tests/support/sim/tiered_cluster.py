@@ -6,6 +6,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.sim.tiering.store import Bucket, Outage, StoreClient
 from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster.wire.status import error_from_detail
 
 SETTINGS = {
     "tiering.url": "file:///store",
@@ -85,6 +86,14 @@ class TieredCluster:
         stubs = self.client._open().connections.stubs(self.leader_node(topic).node_id)
         response = await call(stubs.data.Fetch, data_pb2.FetchRequest(partitions=wanted, **fields), timeout_ms=20_000)
         return {answer.topic: answer for answer in response.partitions}
+
+    async def fetch_error(self, offset, topic="t"):
+        return error_from_detail((await self.fetch(offset, topic=topic, max_wait_ms=5_000))[topic].error)
+
+    async def problems(self, topic="t"):
+        """What the leader reports of its work on the store."""
+        replicas = await self.client.admin.describe_replicas([topic], broker_id=self.leader_node(topic).node_id)
+        return replicas[0].remote.problems
 
 
 def play_tiered(script, *, seed=1, brokers=1, settings=None):

@@ -36,7 +36,7 @@ class Folder:
 
     def segment(self, number: int) -> Extent:
         return Extent(
-            self.put("segment", number, b"?"), 10 * number, 10 * number + 10, 100, 1, 0, 0, index_size_bytes=1
+            self.put("segment", number, b"?"), 10 * number, 10 * number + 10, 100, 1, 50 - number, 0, index_size_bytes=1
         )
 
     def manifest(self, revision: int, *extents: Extent, leader_epoch: int = 0) -> str:
@@ -60,7 +60,13 @@ async def test_the_newest_complete_manifest_is_found(tmp_path: Path) -> None:
     folder.manifest(3, page, third, fourth)  # of a deposed leader
     committed = folder.manifest(3, page, third, leader_epoch=1)
     expected = RemoteLog(
-        start_offset=10, revision=3, end_offset=40, size_bytes=300, segment_count=3, manifest=committed
+        start_offset=10,
+        revision=3,
+        end_offset=40,
+        size_bytes=300,
+        segment_count=3,
+        manifest=committed,
+        max_timestamp_ms=49,
     )
     assert await folder.survey() == StoredLog(expected)
 

@@ -13,6 +13,7 @@ from logcluster.core.tiering.names import ObjectName, can_be_listed_later, clust
 from logcluster.model.errors import RemoteDataDamaged
 from logcluster.model.tiering.remote_log import RemoteLog
 from logcluster.record.control import ControlType, build_control_batch
+from logcluster.wire.remote_logs import remote_log_from_pb, remote_log_to_pb
 
 NAME = object_name("segment", revision=3, leader_epoch=2, random_id=bytes(range(16)))
 
@@ -113,3 +114,9 @@ def test_retention_stops_at_the_first_segment_that_it_keeps():
         return expired_offset(segments, size_bytes=350, now_ms=1_000, **limits)
 
     assert [expired(), expired(500), expired(50), expired(None, 150), expired(None, 151)] == [0, 10, 30, 20, 10]
+
+
+@pytest.mark.parametrize(("newest_ms", "is_before"), [(None, False), (-1, True), (0, True), (5, False), (2**62, False)])
+def test_the_largest_timestamp_is_stored_and_may_be_unknown(newest_ms, is_before):
+    stored = remote_log_from_pb(remote_log_to_pb(RemoteLog(max_timestamp_ms=newest_ms)))
+    assert (stored.max_timestamp_ms, stored.is_before(5)) == (newest_ms, is_before)

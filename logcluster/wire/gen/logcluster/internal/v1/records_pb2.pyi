@@ -194,6 +194,7 @@ class RemoteLog(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     SEGMENT_COUNT_FIELD_NUMBER: _builtins.int
     MANIFEST_FIELD_NUMBER: _builtins.int
+    MAX_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     start_offset: _builtins.int
     """No record below it may be read. It never decreases."""
     revision: _builtins.int
@@ -206,6 +207,8 @@ class RemoteLog(_message.Message):
     segment_count: _builtins.int
     manifest: _builtins.str
     """The manifest's name within the partition's folder. Empty if no object is listed."""
+    max_timestamp_ms: _builtins.int
+    """The largest timestamp in all listed objects. Absent if it is not known."""
     def __init__(
         self,
         *,
@@ -216,12 +219,15 @@ class RemoteLog(_message.Message):
         size_bytes: _builtins.int = ...,
         segment_count: _builtins.int = ...,
         manifest: _builtins.str = ...,
+        max_timestamp_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_max_timestamp_ms", b"_max_timestamp_ms", "max_timestamp_ms", b"max_timestamp_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "last_leader_epoch", b"last_leader_epoch", "manifest", b"manifest", "revision", b"revision", "segment_count", b"segment_count", "size_bytes", b"size_bytes", "start_offset", b"start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_max_timestamp_ms", b"_max_timestamp_ms", "end_offset", b"end_offset", "last_leader_epoch", b"last_leader_epoch", "manifest", b"manifest", "max_timestamp_ms", b"max_timestamp_ms", "revision", b"revision", "segment_count", b"segment_count", "size_bytes", b"size_bytes", "start_offset", b"start_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__max_timestamp_ms: _TypeAlias = _typing.Literal["max_timestamp_ms"]  # noqa: Y015
+    _WhichOneofArgType__max_timestamp_ms: _TypeAlias = _typing.Literal["_max_timestamp_ms", b"_max_timestamp_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_timestamp_ms) -> _WhichOneofReturnType__max_timestamp_ms | None: ...
 
 Global___RemoteLog: _TypeAlias = RemoteLog  # noqa: Y015
 
