@@ -25,6 +25,7 @@ _HEADINGS: Final[dict[int, str]] = {
     HTTPStatus.FORBIDDEN: "Not allowed",
     HTTPStatus.NOT_FOUND: "Not found",
     HTTPStatus.INTERNAL_SERVER_ERROR: "Something went wrong",
+    HTTPStatus.BAD_GATEWAY: "These records are damaged",
     HTTPStatus.SERVICE_UNAVAILABLE: "The cluster is not available",
 }
 
@@ -46,11 +47,15 @@ def status_of(error: Failure) -> int:
         return HTTPStatus.BAD_REQUEST
     if isinstance(error, errors.FencedError):
         return HTTPStatus.CONFLICT
+    if isinstance(error, errors.RemoteDataDamaged):  # waiting does not help
+        return HTTPStatus.BAD_GATEWAY
     return HTTPStatus.SERVICE_UNAVAILABLE
 
 
 def heading_of(error: Failure) -> str:
     """The heading of the error's page."""
+    if isinstance(error, errors.RemoteStorageUnavailable):
+        return "The object store is not available"
     return _HEADINGS.get(status_of(error), "That did not work")
 
 

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.cli.connection import partition_row
 from logcluster.cli.output import note, print_table
-from logcluster.model.errors import LogClusterError
 from logcluster.model.sizes import format_size
-from logcluster.runtime.window import for_each
+from logcluster.overview.tiered_leaders import describe_leaders, store_state
 
 if TYPE_CHECKING:
     from logcluster.cli.command import Settings
@@ -20,9 +19,7 @@ if TYPE_CHECKING:
 
 Leaders = Mapping[tuple[bytes, int], "ReplicaFacts"]
 """The leaders' replicas, by topic ID and partition."""
-REQUESTS_MAX: Final = 16
 WAIT_MS_MAX: Final = 3_000
-_STATES: Final = {"damaged": "store-damaged", "write": "store-writes-fail", "read": "store-reads-fail"}
 _FIELDS: Final = (
     "local_start_offset",
     "local_size_bytes",
@@ -34,27 +31,11 @@ _FIELDS: Final = (
 
 
 async def ask_leaders(settings: Settings, client: Client, topics: Sequence[TopicFacts]) -> Leaders:
-    """Describe the leaders' replicas of the tiered topics. A broker that does not respond soon is left out, with a note."""
-    import asyncio
-
-    led: dict[tuple[bytes, int], ReplicaFacts] = {}
-    topics = [topic for topic in topics if topic.is_tiered]
-    names = [topics[0].name] if len(topics) == 1 else []
-    deadline = asyncio.get_running_loop().time() + min(WAIT_MS_MAX, settings.timeout_ms // 3) / 1000
-
-    async def ask(broker_id: int) -> None:
-        try:
-            async with asyncio.timeout_at(deadline):
-                replicas = await client.admin.describe_replicas(names, broker_id=broker_id)
-        except (LogClusterError, TimeoutError) as error:
-            reason = error.message if isinstance(error, LogClusterError) else "no response in time"
-            note(f"broker {broker_id} did not describe its replicas: {reason}")
-        else:
-            led.update({(one.topic_id, one.partition): one for one in replicas if one.is_leader})
-
-    leader_ids = {one.leader_id for topic in topics for one in topic.partitions if one.leader_id is not None}
-    await for_each(sorted(leader_ids), ask, count_max=REQUESTS_MAX)
-    return led
+    """Describe the leaders' replicas of the tiered topics. A broker that is slow is left out, with a note."""
+    found = await describe_leaders(client, topics, wait_ms=min(WAIT_MS_MAX, settings.timeout_ms // 3))
+    for broker_id, reason in found.failures.items():
+        note(f"broker {broker_id} did not describe its replicas: {reason}")
+    return found.replicas
 
 
 def partition_rows(topic: TopicFacts, leaders: Leaders) -> list[dict[str, Any]]:
@@ -66,20 +47,16 @@ def partition_rows(topic: TopicFacts, leaders: Leaders) -> list[dict[str, Any]]:
             problems = leader.remote.problems
             row["remote_problems"] = list(map(asdict, problems))
             if problems and row["state"] == "ok":
-                row["state"] = _state(problems[0].kind)
+                row["state"] = store_state(problems[0].kind)
         rows.append(row)
     return rows
-
-
-def _state(kind: str) -> str:
-    return _STATES.get(kind, "store-fails")  # a newer broker may know more kinds
 
 
 def note_problems(rows: Sequence[dict[str, Any]]) -> None:
     """Print the causes of the states that `partition_rows` has found."""
     for row in rows:
         for problem in row.get("remote_problems", ()):
-            note(f"warning: {row['topic']}-{row['partition']}: {problem['message']} ({_state(problem['kind'])})")
+            note(f"warning: {row['topic']}-{row['partition']}: {problem['message']} ({store_state(problem['kind'])})")
             if problem["hint"]:
                 note(f"  next: {problem['hint']}")
 

@@ -18,6 +18,7 @@ import pytest
 from botocore.config import Config
 from confluent_kafka.admin import AdminClient
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest
+from support.console import HttpVisitor, running_console, text_of
 from support.job_workers import eventually
 from support.mqtt_socket import mqtt_socket
 
@@ -294,6 +295,27 @@ def test_commands_show_what_fails_in_the_store(rig):
     for words in (("topic", "describe", "ailing"), ("partition", "ls", "--unhealthy")):
         shown = rig.command(*words)
         assert "store-damaged" in shown.stdout and "ailing-0: offsets 0 to" in shown.stderr
+
+
+@pytest.mark.long
+async def test_the_console_shows_what_fails_in_the_store(rig):
+    rig.fill("shown")
+    rig.fill("cut-off")
+    next(path for path in rig.objects("shown") if value_of(0) in path.read_bytes()).unlink()
+    async with running_console(rig.cluster.bootstrap) as console, HttpVisitor(console.url) as visitor:
+        assert "Healthy" in text_of(await visitor.get("/topics/shown"))
+        record = await visitor.get("/topics/shown/0/0")
+        assert "These records are damaged" in text_of(record) and "data-retry" not in record.text
+        for path in ("/topics?q=shown", "/topics/shown"):
+            text = text_of(await visitor.get(path))
+            assert "Store damaged" in text and "ffsets 0 to" in text and "Healthy" not in text
+        assert "continue at offset" in text
+        with rig.outage():
+            rig.write("cut-off", range(COUNT, COUNT + 6))
+            eventually(lambda: rig.leader("cut-off").remote.problems)
+            for path in ("/topics?q=cut-off", "/topics/cut-off"):
+                text = text_of(await visitor.get(path))
+                assert "Store writes fail" in text and "does not exist" in text
 
 
 def new_topic(rig, before):

@@ -6,7 +6,7 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
 from logcluster.apps.console.pages.topics.lookups import contents
-from logcluster.apps.console.pages.topics.partitions import STATES, shown_state, topic_state
+from logcluster.apps.console.pages.topics.partitions import STATES, topic_state
 from logcluster.apps.console.pages.topics.readers import observed_readers
 from logcluster.apps.console.paging import listing, page_of
 from logcluster.apps.console.routing import Routes
@@ -37,7 +37,7 @@ async def overview(ctx: Context, topic: str) -> Response:
         text=lambda row: f"{row.facts.partition:05}",
         columns={
             "partition": lambda row: row.facts.partition,
-            "state": lambda row: STATES.index(shown_state(row.facts, unreachable_ids)),
+            "state": lambda row: STATES.index(row.shown_state(unreachable_ids)),
             "leader": lambda row: row.facts.leader_id,
             "records": lambda row: row.record_count,
             "size": lambda row: None if row.log is None else row.log.total_size_bytes,
@@ -49,7 +49,8 @@ async def overview(ctx: Context, topic: str) -> Response:
         topic=topic,
         facts=facts,
         state=topic_state(facts, unreachable_ids),
-        state_of=lambda partition: shown_state(partition, unreachable_ids),
+        state_of=lambda row: row.shown_state(unreachable_ids),
+        troubled=[row for row in held.rows if row.problems],
         contents=held,
         partitions=partitions,
         moves={move.partition: move for move in moves},

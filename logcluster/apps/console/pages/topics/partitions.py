@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from logcluster.client.admin.descriptions import ReplicaFacts
+from logcluster.client.admin.descriptions import RemoteLogProblem, ReplicaFacts
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.overview.text import partition_state
+from logcluster.overview.tiered_leaders import store_state
 
-STATES: Final = ("offline", "unavailable", "under-replicated", "moving", "ok")
+STATES: Final = (
+    "offline",
+    "unavailable",
+    "store-damaged",
+    "under-replicated",
+    "store-writes-fail",
+    "store-reads-fail",
+    "store-fails",
+    "moving",
+    "ok",
+)
 """The worst first."""
 
 
@@ -25,6 +36,16 @@ class PartitionRow:
     def state(self) -> str:
         """`ok`, `under-replicated` or `offline`."""
         return partition_state(self.facts)
+
+    @property
+    def problems(self) -> tuple[RemoteLogProblem, ...]:
+        """What the leader knows to fail in the object store."""
+        return self.log.remote.problems if self.log is not None and self.log.remote is not None else ()
+
+    def shown_state(self, unreachable_ids: Collection[int]) -> str:
+        """The worst of `shown_state` and the states of the problems."""
+        states = (shown_state(self.facts, unreachable_ids), *(store_state(one.kind) for one in self.problems))
+        return min(states, key=STATES.index)
 
     @property
     def record_count(self) -> int | None:
@@ -78,6 +99,12 @@ def contents_of(topic: TopicFacts, replicas: Iterable[ReplicaFacts]) -> Contents
         remote_bytes=sum(remote.size_bytes for remote in remotes) if remotes else None,
         unknown_count=len(rows) - len(logs),
     )
+
+
+def troubled_rows(topic: TopicFacts, leaders: Mapping[tuple[bytes, int], ReplicaFacts]) -> list[PartitionRow]:
+    """The partitions that have a problem with the object store, the worst first."""
+    rows = (PartitionRow(one, leaders.get((topic.topic_id, one.partition))) for one in topic.partitions)
+    return sorted((row for row in rows if row.problems), key=lambda row: STATES.index(row.shown_state(())))
 
 
 def shown_state(partition: PartitionFacts, unreachable_ids: Collection[int]) -> str:

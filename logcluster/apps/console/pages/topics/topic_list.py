@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
-from logcluster.apps.console.pages.topics.partitions import topic_state
+from logcluster.apps.console.pages.topics.lookups import BROKER_TIMEOUT_MS
+from logcluster.apps.console.pages.topics.partitions import STATES, topic_state, troubled_rows
 from logcluster.apps.console.paging import listing
 from logcluster.apps.console.routing import Routes
+from logcluster.overview.tiered_leaders import describe_leaders
 
 routes = Routes()
 
@@ -19,6 +19,15 @@ async def topics(ctx: Context) -> Response:
     observation = await ctx.monitor.latest()
     with_internal = ctx.query.flag("internal")
     rows = [row for row in observation.view.topics if with_internal or not row.internal]
+    facts, unreachable_ids = observation.snapshot.topics, observation.snapshot.unreachable_ids
+    tiered = [facts[row.topic] for row in rows if facts[row.topic].is_tiered]
+    leaders = await describe_leaders(ctx.client, tiered, wait_ms=BROKER_TIMEOUT_MS)
+    troubled = {topic.name: troubled_rows(topic, leaders.replicas) for topic in tiered}
+
+    def state_of(topic: str) -> str:
+        of_store = (row.shown_state(unreachable_ids) for row in troubled.get(topic, ()))
+        return min((topic_state(facts[topic], unreachable_ids), *of_store), key=STATES.index)
+
     page = listing(
         rows,
         ctx.query,
@@ -31,6 +40,7 @@ async def topics(ctx: Context) -> Response:
             "rate": lambda row: row.records_per_second,
             "state": lambda row: (
                 -row.offline_partitions - row.leader_unreachable_partitions,
+                -len(troubled.get(row.topic, ())),
                 -row.under_replicated_partitions,
             ),
         },
@@ -42,6 +52,7 @@ async def topics(ctx: Context) -> Response:
         page=page,
         topic_count=len(rows),
         with_internal=with_internal,
-        state_of=partial(topic_state, unreachable_ids=observation.snapshot.unreachable_ids),
+        state_of=state_of,
+        troubled=troubled,
         history=ctx.history,
     )
