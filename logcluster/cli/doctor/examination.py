@@ -55,6 +55,7 @@ from logcluster.overview.cluster_checks import (
     voters_apart,
     warned,
 )
+from logcluster.overview.tiered_leaders import describe_leaders
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
@@ -95,6 +96,7 @@ class Examination:
         self._is_far = False
         self._is_refused = False
         self._is_restricted = False
+        self._are_warnings_denied = False
 
     async def run(self, bootstrap: str) -> list[Check]:
         """All checks, in the order in which they should be read."""
@@ -126,6 +128,8 @@ class Examination:
         results += await self._all([self._resources_of(one) for one in brokers if one.http_port and one.is_active])
         results += await self._all([self._warnings_of(one) for one in brokers if one.host and one.is_active])
         visible = await self._partitions(asked, newest.topics)
+        if self._are_warnings_denied and any(topic.is_tiered for topic in newest.topics):
+            visible += await self._tiering(asked[0], newest.topics)
         visible.append(machines(brokers, newest.topics))
         if any(partition.move for topic in newest.topics for partition in topic.partitions):
             visible.append(await self._moves(asked[0]))
@@ -252,8 +256,23 @@ class Examination:
 
     async def _warnings_of(self, broker: BrokerFacts) -> list[Check]:
         """Report the problems that a broker knows of. Other checks report a broker that does not respond."""
-        found, _ = await self._try(self._network.warnings(broker.grpc_endpoint))
+        found, problem = await self._try(self._network.warnings(broker.grpc_endpoint))
+        self._are_warnings_denied |= is_about_rights(problem)
         return [failed(one.check, f"broker {broker.broker_id}", one.message, one.hint) for one in found or ()]
+
+    async def _tiering(self, endpoint: Endpoint, topics: Sequence[TopicFacts]) -> list[Check]:
+        """Ask the partitions' leaders, for a caller who may not see the brokers' warnings."""
+        ask = partial(describe_leaders, topics=topics, wait_ms=self._timeout_ms // 2)
+        found, problem = await self._try(self._network.ask(endpoint, ask))
+        if found is None:
+            return [not_checked("tiering", problem)]
+        results = [not_checked("tiering", f"broker {broker_id}: {why}") for broker_id, why in found.failures.items()]
+        results += [
+            failed(f"tiering-{one.kind}", f"{replica.topic}-{replica.partition}", one.message, one.hint)
+            for replica in found.replicas.values()
+            for one in (replica.remote.problems if replica.remote else ())
+        ]
+        return results or [passed("tiering", "", "the leaders know of no problem with the object store")]
 
     async def _quorum(self, asked: Sequence[Endpoint], brokers: Sequence[BrokerFacts]) -> list[Check]:
         first, problem = await self._first(asked, self._network.quorum)

@@ -761,3 +761,28 @@ def test_every_one_of_many_queues_is_checked(network: FakeNetwork) -> None:
     network.work.queues = {f"g{number}": queue_of(f"g{number}", int(number == 149)) for number in range(150)}
 
     assert "g149" in checks("--timeout", "30s")["queues-without-workers", ""]["found"]
+
+
+def test_a_user_who_may_not_describe_the_cluster_learns_of_damage_in_its_topics(
+    network: FakeNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    remote = SimpleNamespace(problems=[])
+    replicas = [SimpleNamespace(topic="orders", topic_id=b"x", partition=0, is_leader=True, remote=remote)]
+
+    async def deny(endpoint: Endpoint) -> None:
+        raise ClusterAuthorizationFailed
+
+    async def describe_replicas(topics: list[str], *, broker_id: int) -> list[SimpleNamespace]:
+        if not replicas:
+            raise BrokerNotAvailable("nobody there")
+        return replicas
+
+    monkeypatch.setattr(network, "warnings", deny)
+    network.work.admin.describe_replicas = describe_replicas
+    assert ("tiering", "") not in checks(exit_code=0)
+    network.answer = replace(network.answer, topics=(replace(topic(IDS), is_tiered=True),))
+    assert "covers only what you may describe" in checks(exit_code=0)["tiering", ""]["found"]
+    remote.problems.append(SimpleNamespace(kind="damaged", message="offsets 3 to 5", hint="restore the object"))
+    assert bad(checks(exit_code=1)) == {("tiering-damaged", "orders-0")}
+    replicas.clear()
+    assert checks(exit_code=0)["tiering", ""]["found"] == "not checked: broker 0: nobody there"
