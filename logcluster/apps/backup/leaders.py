@@ -75,5 +75,6 @@ class PartitionLeader:
                 hint="run `logcluster doctor` to find the cause, and then run the command again",
                 topic=self.topic,
                 partition=self.partition,
+                waiting_for="progress",
             ) from error
         return result

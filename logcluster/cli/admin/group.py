@@ -43,6 +43,7 @@ from logcluster.cli.admin.group_watch import (
     watch_group,
     watch_lag,
 )
+from logcluster.cli.admin.topic_tiering import note_problems, problem_rows
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.output import ask, confirm, done, note, print_json, print_rows, print_table
@@ -50,6 +51,7 @@ from logcluster.cli.positions import say_local_day
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import duration_ms
 from logcluster.client.admin.lag import total_lag
+from logcluster.model.errors import RequestTimedOut
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -116,6 +118,8 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
         (facts,) = await client.admin.groups.describe(group)
         lags = await client.admin.groups.lag(group)
         causes = await lag_causes(client, group)
+        behind = {(lag.topic, lag.partition) for lag in lags if lag.records and not settings.is_json}
+        note_problems(await problem_rows(settings, client, behind))
     total = total_lag(lags)
     if settings.is_json:
         offsets = {(offset.topic, offset.partition): offset for offset in facts.offsets}
@@ -221,18 +225,30 @@ async def reset(
     partitions without one. A position outside a partition's log is replaced by the nearest valid offset. On a terminal,
     asks for confirmation.
     """
+    from logcluster.client.records import Timestamp
+
     clock = SystemClock()
     point, chosen = reset_point(to, now_ms=clock.now_ms()), reset_topics(topics)
     say_local_day(settings, "--to", to, now_ms=clock.now_ms())
     offset = plain_offset(to)
     is_asking = not (dry_run or yes or settings.is_json) and sys.stdin.isatty()
-    async with client_within(settings) as client, naming_other_kind(client, group):
-        if is_asking or dry_run or offset is not None:
-            changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=True)
-            if offset is not None:
-                check_reset_offset(offset, changes)
-        if not (is_asking or dry_run):
-            changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
+    is_sent = False
+    try:
+        async with client_within(settings) as client, naming_other_kind(client, group):
+            # A lookup by time may wait for the object store. Doing it first shows that nothing was changed.
+            if is_asking or dry_run or offset is not None or isinstance(point, Timestamp):
+                changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=True)
+                if offset is not None:
+                    check_reset_offset(offset, changes)
+            if not (is_asking or dry_run):
+                is_sent = True
+                changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
+    except RequestTimedOut as error:
+        if is_sent:
+            raise
+        raise RequestTimedOut(
+            f"{error.message}; nothing was changed", hint=error.hint, waiting_for="offsets"
+        ) from error
     if is_asking:
         print_table(CHANGE_COLUMNS, [change_row(change) for change in changes])
         if not changes or not confirm(f"Reset these offsets of {group}?", profile=settings.profile):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.cli.connection import partition_row
 from logcluster.cli.output import note, print_table
+from logcluster.model.errors import LogClusterError
 from logcluster.model.sizes import format_size
 from logcluster.overview.tiered_leaders import describe_leaders, store_state
 
@@ -59,6 +60,19 @@ def note_problems(rows: Sequence[dict[str, Any]]) -> None:
             note(f"warning: {row['topic']}-{row['partition']}: {problem['message']} ({store_state(problem['kind'])})")
             if problem["hint"]:
                 note(f"  next: {problem['hint']}")
+
+
+async def problem_rows(settings: Settings, client: Client, wanted: Set[tuple[str, int]]) -> list[dict[str, Any]]:
+    """The rows for `note_problems` of some partitions, which are given as topic and number."""
+    try:
+        known = await client.admin.list_topics() if wanted else {}
+    except LogClusterError as error:
+        note(f"warning: cannot check the object store: {error.message}")
+        return []
+    topics = [known[name] for name in sorted({name for name, _ in wanted}) if name in known]
+    leaders = await ask_leaders(settings, client, topics)
+    rows = (row for topic in topics for row in partition_rows(topic, leaders))
+    return [row for row in rows if (row["topic"], row["partition"]) in wanted]
 
 
 def remote_rows(topic: TopicFacts, leaders: Leaders) -> list[dict[str, int | None]]:

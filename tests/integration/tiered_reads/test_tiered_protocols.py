@@ -287,6 +287,7 @@ def test_commands_show_what_fails_in_the_store(rig):
         for line in ("consume ailing --from", "group reset idle --topic ailing --yes --to"):
             shown = rig.command(*line.split(), "-1h", "--timeout", "6s")
             assert shown.returncode and "RemoteStorageUnavailable" in shown.stderr, shown.stderr
+            assert "not known whether" not in shown.stderr
         assert state() in {"store-reads-fail", "store-writes-fail"}  # a sweep may have failed too
         rig.write("ailing", range(COUNT, COUNT + 6))
         eventually(lambda: state() == "store-writes-fail")
@@ -295,6 +296,8 @@ def test_commands_show_what_fails_in_the_store(rig):
     for words in (("topic", "describe", "ailing"), ("partition", "ls", "--unhealthy")):
         shown = rig.command(*words)
         assert "store-damaged" in shown.stdout and "ailing-0: offsets 0 to" in shown.stderr
+    rig.admin.groups.reset("idle", topics=["ailing"], to="beginning")
+    assert "ailing-0: offsets 0 to" in rig.command("group", "describe", "idle").stderr
 
 
 @pytest.mark.long

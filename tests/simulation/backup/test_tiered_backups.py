@@ -5,7 +5,7 @@ from support.sim.backups import folder, log_of, play
 from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.apps.backup import create_backup, restore_backup, tiered
-from logcluster.model.errors import InvalidConfig, RemoteDataDamaged, RemoteStorageUnavailable
+from logcluster.model.errors import InvalidConfig, RemoteDataDamaged, RemoteStorageUnavailable, RequestTimedOut
 from logcluster.sim.tiering.store import StoreClient
 
 
@@ -74,5 +74,16 @@ def test_a_consumer_logs_a_store_that_times_out_although_empty_responses_come_in
                 assert isinstance(consumer.last_error, RemoteStorageUnavailable)
                 assert caplog.text.count("cannot read t-0") == 1
             assert [record.value for record in await consumer.read(12, timeout_ms=20_000)] == values(12)
+
+    play_tiered(script)
+
+
+def test_a_backup_that_waits_for_the_store_leaves_no_request_in_doubt(tmp_path, monkeypatch):
+    async def script(cluster):
+        monkeypatch.setattr(tiered, "open_object_store", lambda *_, **__: StoreClient(cluster.bucket, 99))
+        await cluster.fill(12)
+        with cluster.outage("denied"), pytest.raises(RequestTimedOut, match="403") as raised:
+            await create_backup(cluster.client, folder(tmp_path), timeout_ms=5_000)
+        assert "waiting_for" in raised.value.facts
 
     play_tiered(script)

@@ -138,7 +138,11 @@ class FakeGroups:
 
 class FakeClient:
     def __init__(self, groups: FakeGroups) -> None:
-        self.admin = SimpleNamespace(groups=groups, queues=SimpleNamespace(list=AsyncMock(return_value=[])))
+        self.admin = SimpleNamespace(
+            groups=groups,
+            queues=SimpleNamespace(list=AsyncMock(return_value=[])),
+            list_topics=AsyncMock(return_value={}),
+        )
 
     async def __aenter__(self) -> Self:
         return self
