@@ -90,6 +90,15 @@ def test_an_invalid_key_is_not_shown(monkeypatch, server):
     assert TOKEN not in "".join(traceback.format_exception(caught.value))
 
 
+async def test_the_hint_for_a_missing_bucket_warns_against_replacing_it(server):
+    server.fail((404, "NoSuchBucket"))
+    store = open_object_store("s3://b/p", endpoint=server.endpoint)
+    with pytest.raises(RemoteStorageUnavailable) as raised:
+        await store.get("x")
+    assert "only if the cluster has never uploaded to it" in raised.value.hint
+    await store.close()
+
+
 @pytest.mark.parametrize(
     ("scheme", "fault", "text"),
     [
