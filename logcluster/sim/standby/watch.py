@@ -56,7 +56,10 @@ class Watch:
         """Name a change of a topic that the current administrator has not requested."""
         if after is None:
             return "" if before.name in self._book.deleted else "deleted"
-        requested = {before.config.get("retention.ms"), *self._book.terms[-1].retentions}
+        # Applications may move during a forced promotion, while the old primary's administrator is still at work.
+        is_overlapping = self.is_forced and any(site.role is Role.PROMOTING for site in self._images)
+        terms = self._book.terms[-2 if is_overlapping else -1 :]
+        requested = {before.config.get("retention.ms"), *(value for term in terms for value in term.retentions)}
         return "" if after.config.get("retention.ms") in requested else "reconfigured"
 
     def on_node_running(self, node: object) -> None:
