@@ -49,7 +49,7 @@ class Fetched(NamedTuple):
             open and aborted transactions. The first may start before the wanted offset. Empty if that offset is below
             `start_offset`, which is not an error.
         start_offset: the log start offset.
-        end_offset: the high watermark.
+        end_offset: the high watermark. It may be 0 if the wanted offset is below `start_offset`.
         is_truncated: the log no longer has the history that was read, or ends before the wanted offset.
         error: why the partition cannot be read now. The follower tries again.
     """

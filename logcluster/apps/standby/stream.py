@@ -161,6 +161,7 @@ class Stream:
         if fetched.error is not None:
             self._note(flow, fetched.error)
             return
+        asked_offset = flow.track.wanted().offset
         try:
             taken = flow.track.take(fetched)
         except CorruptMessage as error:
@@ -169,6 +170,8 @@ class Stream:
         if fetched.batches:
             self._turn += 1
             flow.error, flow.turn = None, self._turn
+        elif fetched.start_offset > asked_offset:
+            flow.error = None  # ask again at once, before the log start moves on
         elif fetched.end_offset <= flow.track.wanted().offset:
             self._note_silence(flow)
         if taken.staged:

@@ -122,14 +122,14 @@ class Track:
         self.source_end_offset = max(self.source_end_offset, fetched.end_offset)
         if fetched.start_offset > self.wanted().offset:
             self._source_start_offset, self._last_epoch, self.tail = fetched.start_offset, -1, b""
-            if fetched.start_offset < fetched.end_offset:
+            if fetched.start_offset != fetched.end_offset:
                 return Taken()  # the first batch may start below the log start offset
         if self.tail and batches:
             self._compare(data, batches[0][1])
         direct: list[bytes] = []
         staged: list[bytes] = []
         start_offset = self._source_start_offset if self._source_start_offset > self.end_offset else 0
-        if start_offset and (batches or start_offset >= fetched.end_offset):
+        if start_offset and (batches or start_offset == fetched.end_offset):
             self._skip_to(min(start_offset, batches[0][1].base_offset) if batches else start_offset, direct, staged)
         for position, header in batches:
             if not self._take_batch(data[position : position + header.size_bytes], header, direct, staged):

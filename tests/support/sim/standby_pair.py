@@ -92,9 +92,10 @@ class Side:
         return promotion
 
 
-async def with_standby(first, script, **options):
+async def with_standby(first, script, *, standby_brokers=1, **options):
     """Start a second cluster beside a running one, and run `script(primary, standby)`."""
-    second = World(first.seed, WorldOptions(brokers=1, cluster_id="west", node_prefix="west", **options), beside=first)
+    chosen = WorldOptions(brokers=standby_brokers, cluster_id="west", node_prefix="west", **options)
+    second = World(first.seed, chosen, beside=first)
     await second.start()
     async with first.connect(first.driver) as one, second.connect(first.driver) as other:
         for client in (one, other):
@@ -103,12 +104,12 @@ async def with_standby(first, script, **options):
         return await script(Side(first, one), Side(second, other))
 
 
-def play(script, *, seed=1, brokers=1, **options):
+def play(script, *, seed=1, brokers=1, standby_brokers=1, **options):
     """Run `script(primary, standby)` on two new clusters."""
     first = World(seed, WorldOptions(brokers=brokers, cluster_id="east", node_prefix="east", **options))
 
     async def main():
         await first.start()
-        return await with_standby(first, script, **options)
+        return await with_standby(first, script, standby_brokers=standby_brokers, **options)
 
     return first.run(main)

@@ -59,9 +59,10 @@ def test_a_gap_before_the_mark_is_padded():
     assert track.has_reached_mark
 
 
-def test_a_log_start_inside_a_batch_keeps_that_batch():
+@pytest.mark.parametrize("end_offset", [0, 100], ids=["unknown end", "known end"])
+def test_a_log_start_inside_a_batch_keeps_that_batch(end_offset):
     track = aimed(9)
-    assert take(track, start_offset=6) == Taken()
+    assert take(track, start_offset=6, end_offset=end_offset) == Taken()
     assert track.wanted().offset == 6
     taken = take(track, batch(5, b"a", b"b"), start_offset=6)
     assert (offsets(taken), taken.start_offset) == ([[4, 5], []], 6)
