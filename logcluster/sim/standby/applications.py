@@ -33,6 +33,8 @@ DELIVERY_TIMEOUT_MS: Final = 3_000
 TRANSACTION_TIMEOUT_MS: Final = 2_500
 ABORT_PROBABILITY: Final = 0.25
 TABLE_KEYS: Final = 6
+EVENTS_PER_BATCH: Final = 5
+"""Several, so that most deletions move the log start offset into a batch."""
 SCRATCH_TOPICS: Final = 3
 ADMIN_CALLS: Final = {
     "DeleteRecords": 2,
@@ -142,7 +144,8 @@ class PairWriter(Application):
             while not self.is_stopping:
                 value, commits = self.book.new_value(), self.rng.random() >= ABORT_PROBABILITY
                 async with producer.transaction() as transaction:
-                    transaction.send_nowait(names.EVENTS, value)
+                    for _ in range(EVENTS_PER_BATCH):
+                        transaction.send_nowait(names.EVENTS, value)
                     transaction.send_nowait(names.TABLE, value, b"%d" % self.rng.randrange(TABLE_KEYS))
                     for partition in self.rng.sample(range(names.PARTITIONS[names.PAIRS]), 2):
                         await transaction.send(names.PAIRS, value, partition=partition)
