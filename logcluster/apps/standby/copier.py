@@ -15,6 +15,7 @@ from logcluster.apps.standby.head import Blob, Head, Seal, blob_of
 from logcluster.apps.standby.journal import Journal
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
 from logcluster.apps.standby.mirror import MetadataMirror, OffsetMirror, check_has_users, read_offsets
+from logcluster.apps.standby.plans import Recopy, followed_topics, is_stale_copy
 from logcluster.apps.standby.source import Source, SourceCut, SourcePartition
 from logcluster.apps.standby.stream import Flow, Stream
 from logcluster.apps.standby.topics import TopicMirror
@@ -91,7 +92,7 @@ def sealed_partitions(head: Head, seal: Seal) -> dict[TopicIdPartition, Restored
 class Copier:
     """One run of the stream."""
 
-    def __init__(self, client: Client, source: Source, journal: Journal, recopy: tuple[str, ...]) -> None:
+    def __init__(self, client: Client, source: Source, journal: Journal, recopy: Recopy) -> None:
         self._cuts_ms = deque([0], maxlen=CUTS_TIMED)
         self._client = client
         self._context = client._open()
@@ -139,7 +140,7 @@ class Copier:
         ends = {partition: flow.track.end_offset for partition, flow in stream.flows.items()}
         state = _State(journal)
         cut = await self._cut(state)
-        topics = tuple(topic for topic in cut.topics if journal.head.options.selects(topic.name))
+        topics = followed_topics(cut.topics, journal.head.options, self._client.cluster_id or "")
         is_whole_cluster = not journal.head.options.topics
         if is_whole_cluster and not journal.head.links:
             await check_has_users(self._client, state.read)
@@ -176,6 +177,11 @@ class Copier:
         names = {topic.name for topic in cut.topics}
         unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
         self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
+        self._source_warnings += tuple(
+            f"the source's topic {topic.name!r} is a stale copy of this cluster's, so it is not followed"
+            for topic in cut.topics
+            if is_stale_copy(topic, self._client.cluster_id or "")
+        )
         return cut
 
     async def _returned(self) -> Sequence[MetadataRecord]:
@@ -192,7 +198,7 @@ class Copier:
         missing = {
             name: bytes.fromhex(topic_id)
             for name, topic_id in followed.items()
-            if topic_id not in present and not matches(name, self._recopy)
+            if topic_id not in present and not matches(name, self._recopy.patterns)
         }
         if missing:
             await self._source.confirm_deleted(missing, are_all=len(missing) == len(followed))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterable, Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
@@ -13,10 +13,11 @@ from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.standby.copier import Copier, SourceFailed
 from logcluster.apps.standby.head import Head, check_may_follow, status_of
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
+from logcluster.apps.standby.plans import Recopy
+from logcluster.apps.standby.preflight import check_first_follow
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.topics import survey
-from logcluster.apps.standby.values import FollowOptions, Problem, ProblemKind, Status, matches
-from logcluster.client.admin.calls import AdminCalls
+from logcluster.apps.standby.values import FollowOptions, Problem, ProblemKind, Status
 from logcluster.client.client import Client
 from logcluster.model import errors
 from logcluster.model.errors import InvalidRequest, LogClusterError, StandbyDiverged, StandbyFenced, StandbyRefused
@@ -28,6 +29,7 @@ OnStatus = Callable[[Status], None]
 TIMEOUT_MS_DEFAULT: Final = 60_000
 REPORT_MS: Final = 2_000
 RETRY_MS: Final = 500
+LOG_INTERVAL_MS: Final = 5_000
 FAREWELL_MS: Final = 2_000
 CUT_SHARE: Final = 4
 """The source spends at most one part in this many on cuts."""
@@ -82,8 +84,7 @@ async def follow(
             "a cluster cannot follow itself",
             hint="the global --bootstrap or --profile names the standby, and --source the primary",
         )
-    if (newest := await read_head(client)) is None:
-        await _check_not_swapped(client, source)
+    newest = await read_head(client)
     is_demoted = bool(patterns) or await _is_demoted(client, newest, source_id)
 
     def start(head: Head | None) -> Head:
@@ -99,31 +100,12 @@ async def follow(
             return Head(source_id=source_id, options=chosen, owned=owned)
         return replace(head, source_id=source_id, stage="following", options=chosen, problem=None)
 
+    if newest is None or newest.stage == "promoted":
+        await check_first_follow(client, source, start(newest), Recopy(patterns), is_new=newest is None, once=once)
     async with claim_journal(client, start) as journal:
         follower = Follower(client, source, journal, recopy=patterns, on_status=on_status)
         await follower.attend(follower.copy_cut(timeout_ms) if once else follower.run())
         return status_of(replace(journal.head, is_stopped=False), clock.now_ms())
-
-
-async def _check_not_swapped(client: Client, source: Source) -> None:
-    """Refuse to make a cluster with topics of its own the standby of an empty one."""
-
-    async def discard(_name: str, parts: AsyncIterable[bytes]) -> None:
-        async for _ in parts:
-            pass
-
-    if all(topic.is_read_only for topic in (await client.admin.list_topics()).values()):
-        return
-    try:
-        cut = await AdminCalls(client._open()).retry(lambda _left_ms: source.cut(discard))
-    except LogClusterError as error:
-        raise type(error)(f"source: {error.message}", hint=error.hint, **error.facts) from error
-    if not cut.topics:
-        raise StandbyRefused(
-            "this cluster has topics of its own, and the source has none",
-            hint="the global --bootstrap or --profile names the standby, and --source the primary; if they do, "
-            "create a topic in the source first",
-        )
 
 
 async def _is_demoted(client: Client, head: Head | None, source_id: str) -> bool:
@@ -163,7 +145,7 @@ class Follower:
         self._clock = client._open().clock
         self._source = source
         self._journal = journal
-        self._recopy = recopy
+        self._recopy = Recopy(recopy)
         self._on_status = on_status
         self._copier: Copier | None = None
         self._has_copied = False
@@ -194,6 +176,7 @@ class Follower:
         """Copy a new cut, and return its followed topics. Errors are retried for `timeout_ms`; None is forever."""
         assert self._source is not None
         failed_ms: int | None = None
+        logged, quiet_until_ms = "", 0
         while True:
             self._copier = self._copier or Copier(self._client, self._source, self._journal, self._recopy)
             try:
@@ -209,15 +192,15 @@ class Follower:
                 return topics
             if isinstance(error, StandbyDiverged) and await self._will_recopy(error):
                 continue
-            problem = problem_of(error, is_of_source=is_of_source)
-            previous, self._problem = self._problem, problem
+            self._problem = problem = problem_of(error, is_of_source=is_of_source)
             failed_ms = self._clock.monotonic_ms() if failed_ms is None else failed_ms
             is_overdue = timeout_ms is not None and self._clock.monotonic_ms() - failed_ms >= timeout_ms
             # A mistake in the setup is reported at once. A follower that has worked waits for the repair.
             is_mistake = not self._has_copied and (problem.kind == "denied" or isinstance(error, errors.InvalidConfig))
             if is_overdue or is_mistake or isinstance(error, StandbyDiverged | StandbyFenced | StandbyRefused):
                 raise type(error)(problem.message if is_of_source else error.message, hint=error.hint, **error.facts)
-            if previous is None or previous.kind != problem.kind:
+            if problem.message != logged and self._clock.monotonic_ms() >= quiet_until_ms:
+                logged, quiet_until_ms = problem.message, self._clock.monotonic_ms() + LOG_INTERVAL_MS
                 logger.warning("the standby is not advancing: %s", problem.message)
             await self._clock.sleep_ms(RETRY_MS)
 
@@ -233,14 +216,14 @@ class Follower:
         if name not in links or links[name].divergence:
             return False
         await self._journal.write(links={**links, name: links[name]._replace(divergence=str(error.facts["reason"]))})
-        return matches(name, self._recopy)
+        return self._recopy.allows(name)
 
     async def _run_reports(self) -> Any:
         journal = self._journal
         while True:
             await self._clock.sleep_ms(REPORT_MS // 4)
             is_due = abs(self._clock.now_ms() - journal.head.reported_ms) >= REPORT_MS
-            if is_due or (self._problem is not None and journal.head.problem is None):
+            if is_due or self._problem not in {None, journal.head.problem}:
                 try:
                     await journal.write(problem=self._problem, **self._statuses())
                 except StandbyFenced:

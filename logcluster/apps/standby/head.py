@@ -159,8 +159,16 @@ def status_of(head: Head | None, now_ms: int) -> Status:
         reported_ms=head.reported_ms,
         topics=head.topics,
         problem=problem,
-        warnings=head.warnings,
+        warnings=(*_stale_warnings(head), *head.warnings),
     )
+
+
+def _stale_warnings(head: Head) -> list[str]:
+    names = [name for name in head.links if head.is_following and not head.options.selects(name)]
+    if not names:
+        return []
+    more = f" (like {len(names) - 1} more)" if len(names) > 1 else ""
+    return [f"topic {names[0]!r} is no longer followed{more}: its copy is stale, and a promotion leaves it read-only"]
 
 
 def _state_of(head: Head, now_ms: int) -> tuple[State, Problem | None]:

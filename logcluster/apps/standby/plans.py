@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.standby.head import Head, Link
-from logcluster.apps.standby.tracks import diverged, vanished
-from logcluster.apps.standby.values import matches
+from logcluster.apps.standby.tracks import OWN_TOPIC, diverged, vanished
+from logcluster.apps.standby.values import FollowOptions, matches
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import StandbyRefused
 
+STALE: Final = ".stale"
+"""A promotion appends it to the `standby.source` of a copy that is no longer followed, which stays read-only."""
 _OTHERS_SHOWN_MAX: Final = 5
 
 
@@ -28,14 +31,41 @@ class Existing(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """The topics to delete first, with their IDs, and the links that remain. A topic without a link is created."""
+    """The topics to delete first, with their IDs, and the links that remain. A topic without a link is created.
+
+    Attributes:
+        recopied: why each topic that is deleted to be copied again has diverged.
+    """
 
     dropped: dict[str, str]
     links: dict[str, Link]
+    recopied: dict[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Recopy:
+    """The topics that one command may delete and copy again, each at most once."""
+
+    patterns: tuple[str, ...] = ()
+    done: set[str] = field(default_factory=set)
+
+    def allows(self, name: str) -> bool:
+        """Whether this topic may still be deleted."""
+        return matches(name, self.patterns) and name not in self.done
+
+
+def is_stale_copy(topic: CutTopic, own_id: str) -> bool:
+    """Whether a topic of the source is an incomplete copy of this cluster's, which it must not replace."""
+    return topic.standby_source == own_id + STALE
+
+
+def followed_topics(topics: Sequence[CutTopic], options: FollowOptions, own_id: str) -> tuple[CutTopic, ...]:
+    """Select the topics of a cut that are copied."""
+    return tuple(topic for topic in topics if options.selects(topic.name) and not is_stale_copy(topic, own_id))
 
 
 def plan_topics(
-    topics: Sequence[CutTopic], existing: Mapping[str, Existing], head: Head, *, own_id: str, recopy: tuple[str, ...]
+    topics: Sequence[CutTopic], existing: Mapping[str, Existing], head: Head, *, own_id: str, recopy: Recopy
 ) -> Plan:
     """Compare the followed topics of a cut with those of the standby.
 
@@ -55,7 +85,7 @@ def plan_topics(
     source_ids = {topic.topic_id.hex() for topic in topics}
     source_names = {topic.name for topic in topics}
     copies = [name for name, one in remaining.items() if one.standby_source == head.source_id]
-    unproved = [name for name in copies if head.options.selects(name) and not matches(name, recopy)]
+    unproved = [name for name in copies if head.options.selects(name) and not recopy.allows(name)]
     if unproved and not links and source_names.isdisjoint(copies):
         raise vanished(unproved)  # without links, the source cannot be asked whether it deleted them
     for name, one in list(remaining.items()):
@@ -65,6 +95,7 @@ def plan_topics(
             dropped[name] = remaining.pop(name).topic_id
             links.pop(name, None)
     problems: dict[str, str] = {}
+    recopied: dict[str, str] = {}
     for topic in topics:
         name = topic.name
         if topic.standby_source.startswith(own_id) and name not in head.links:
@@ -77,8 +108,8 @@ def plan_topics(
             continue
         if not (reason := _divergence(topic, found, links.get(name), head.source_id)):
             links[name] = Link(topic.topic_id.hex(), found.topic_id)
-        elif matches(name, recopy):
-            dropped[name] = found.topic_id
+        elif recopy.allows(name):
+            dropped[name], recopied[name] = found.topic_id, reason
             links.pop(name, None)
         else:
             problems[name] = reason
@@ -86,12 +117,12 @@ def plan_topics(
         first, *others = problems
         more = ", ".join(others[:_OTHERS_SHOWN_MAX]) + (", ..." if len(others) > _OTHERS_SHOWN_MAX else "")
         raise diverged(first, problems[first], others=more)
-    return Plan(dropped, links)
+    return Plan(dropped, links, recopied)
 
 
 def _divergence(topic: CutTopic, found: Existing, link: Link | None, source_id: str) -> str:
     if found.standby_source != source_id:
-        return "this cluster has a topic of its own with that name"
+        return OWN_TOPIC
     if found.partition_count > len(topic.partitions):
         return "it has more partitions than the source's"
     return "" if link is None else link.divergence

@@ -19,7 +19,7 @@ from logcluster.apps.standby.following import TIMEOUT_MS_DEFAULT, Follower
 from logcluster.apps.standby.head import Head, Link, Seal
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
-from logcluster.apps.standby.plans import Existing
+from logcluster.apps.standby.plans import STALE, Existing
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.status import DEMOTED, PROMOTING, UNSEALED, demoted_topics
 from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
@@ -132,8 +132,17 @@ async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeou
         may_be_frozen = frozen is not None and isinstance(source, ClusterSource)
         state = "the follower has stopped" + (", and topics of the source may be read-only" if may_be_frozen else "")
         again = "then run `logcluster standby promote` again, or restart `logcluster standby follow`"
-        hint = "; ".join(filter(None, [error.hint, again, FORCE_HINT]))
+        has_choices = "--force" in error.hint and "standby follow" in error.hint
+        steps = [error.hint, "" if has_choices else again, "" if "--force" in error.hint else FORCE_HINT]
+        hint = "; ".join(filter(None, steps))
         raise type(error)(f"the cluster was not promoted ({state}): {error.message}", hint=hint) from error
+
+
+def _stale_warning(name: str) -> str:
+    return (
+        f"topic {name!r} stays read-only: it was no longer followed, so it may lack records and offsets; to use it "
+        f"nevertheless, run `logcluster topic alter {name} --unset {STANDBY_SOURCE_KEY}`"
+    )
 
 
 class _Promoter:
@@ -157,16 +166,19 @@ class _Promoter:
         if journal.head.stage == "promoted":
             self._warnings.append("the cluster had already been promoted")
         else:
-            await delete_topics(self._client, journal.head.dropped)
+            await delete_topics(self._client, journal.head.dropped, {})
             topics = await self._fence()
             if journal.head.stage == "promoting":
                 await self._complete(topics)
                 # From here on clients may use some topics, so no state is imported again.
                 await journal.write(stage="opening")
-            await self._open(topics)
+            stale = [name for name, topic in topics.items() if topic.standby_source.endswith(STALE)]
+            await self._open({name: topic for name, topic in topics.items() if name not in stale})
+            self._warnings += map(_stale_warning, stale)
             self._warnings += [text for text in journal.head.warnings if STANDBY_SOURCE_KEY not in text]
             seal = None if journal.head.seal is None else Seal(self._seal.time_ms, {}, {})
-            await journal.write(stage="promoted", seal=seal, topics=(), warnings=())
+            links = {name: link for name, link in journal.head.links.items() if name not in stale}
+            await journal.write(stage="promoted", links=links, seal=seal, topics=(), warnings=())
             await journal.trim()
         return Promotion(
             source_id=self._source_id,
@@ -179,11 +191,12 @@ class _Promoter:
 
     async def _fence(self) -> dict[str, Existing]:
         """Take the standby's topics from the followers, and return them with their new settings."""
-        own = {self._source_id, self._token, self._source_id + UNSEALED}
+        own = {self._source_id, self._token, self._source_id + UNSEALED, self._source_id + STALE}
 
         async def fence(name: str) -> None:
             is_sealed = topics[name].topic_id in self._seal.marks
-            config = {STANDBY_SOURCE_KEY: self._token if is_sealed else self._source_id + UNSEALED}
+            suffix = UNSEALED if self._journal.head.options.selects(name) else STALE
+            config = {STANDBY_SOURCE_KEY: self._token if is_sealed else self._source_id + suffix}
             await alter_topic(self._client, name, config, standby_source=self._source_id)
 
         # Until the last topic is fenced, a delayed follower can still create topics and partitions.
@@ -197,7 +210,7 @@ class _Promoter:
 
     async def _complete(self, topics: Mapping[str, Existing]) -> None:
         sealed = {name: topic for name, topic in topics.items() if topic.standby_source == self._token}
-        self._note_incomplete(topics, sealed)
+        self._note_incomplete(topics)
         state = await self._open_state(sealed)
         logs: dict[LogKey, StandbyLog] = {}
         self._context.metadata.add_topics(*topics)
@@ -219,11 +232,13 @@ class _Promoter:
             await self._clear_state()
             await self._import_state(state, sealed)
 
-    def _note_incomplete(self, topics: Mapping[str, Existing], sealed: Mapping[str, Existing]) -> None:
+    def _note_incomplete(self, topics: Mapping[str, Existing]) -> None:
         links = self._journal.head.links
-        for name in topics:
-            if name not in sealed:
-                self._warnings.append(f"topic {name!r} was not in the last complete cut, so its state was not copied")
+        self._warnings += [
+            f"topic {name!r} was not in the last complete cut, so it may lack records, and its state was not copied"
+            for name, topic in topics.items()
+            if topic.standby_source.endswith(UNSEALED)
+        ]
         for name, link in links.items():
             if name not in topics:
                 self._warnings.append(f"topic {name!r} no longer belonged to the standby, and was left as it is")

@@ -6,7 +6,7 @@ from typing import Final
 
 from logcluster.apps.standby.head import Head, status_of
 from logcluster.apps.standby.journal import read_head
-from logcluster.apps.standby.plans import Existing
+from logcluster.apps.standby.plans import STALE, Existing
 from logcluster.apps.standby.topics import survey
 from logcluster.apps.standby.values import Problem, Status
 from logcluster.client.client import Client
@@ -50,5 +50,5 @@ async def demoted_topics(client: Client, head: Head | None) -> dict[str, Existin
     return {
         name: topic
         for name, topic in (await survey(client)).items()
-        if topic.standby_source and not topic.standby_source.endswith((PROMOTING, UNSEALED))
+        if topic.standby_source and not topic.standby_source.endswith((PROMOTING, UNSEALED, STALE))
     }

@@ -11,7 +11,7 @@ from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.backup.targets import CALLS_MAX, fit_replication
 from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import Journal
-from logcluster.apps.standby.plans import Existing, plan_topics
+from logcluster.apps.standby.plans import Existing, Recopy, plan_topics
 from logcluster.apps.standby.values import matches
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
@@ -46,13 +46,14 @@ async def survey(client: Client, known: Mapping[str, Existing] | None = None) ->
     return dict(sorted(found.items()))
 
 
-async def delete_topics(client: Client, topic_ids: Mapping[str, str]) -> None:
-    """Delete topics, unless their names belong to other topics by now."""
+async def delete_topics(client: Client, topic_ids: Mapping[str, str], reasons: Mapping[str, str]) -> None:
+    """Delete topics, unless their names belong to other topics by now. `reasons` are for the log."""
 
     async def delete(name: str) -> None:
         with suppress(UnknownTopicId):
             await client.admin.delete_topic(name, missing_ok=True, topic_id=bytes.fromhex(topic_ids[name]))
-            logger.warning("deleted topic %r of the standby: the source has deleted it, or it is recopied", name)
+            reason = reasons.get(name, "to complete an interrupted deletion")
+            logger.warning("deleted topic %r of the standby, %s", name, reason)
 
     await for_each(topic_ids, delete, count_max=CALLS_MAX)
 
@@ -72,7 +73,7 @@ class TopicMirror:
         warnings: by topic name.
     """
 
-    def __init__(self, client: Client, journal: Journal, recopy: tuple[str, ...]) -> None:
+    def __init__(self, client: Client, journal: Journal, recopy: Recopy) -> None:
         self.warnings: dict[str, str] = {}
         self._client = client
         self._journal = journal
@@ -93,12 +94,16 @@ class TopicMirror:
         client, journal = self._client, self._journal
         self._existing = await survey(client, self._existing)
         self._broker_count = sum(not broker.is_gateway for broker in await client.admin.list_brokers())
-        dropped, links = plan_topics(
+        dropped, links, recopied = plan_topics(
             topics, self._existing, journal.head, own_id=client.cluster_id or "", recopy=self._recopy
         )
+        unfinished = journal.head.dropped
         # A promotion completes these deletions, so a follower that is delayed from here on deletes nothing in use.
         await journal.write(dropped=dropped, links=dict(links))
-        await delete_topics(client, dropped)
+        self._recopy.done.update(recopied)
+        reasons = {name: "because the source has deleted it" for name in dropped if name not in unfinished}
+        reasons |= {name: f"to copy it again: {reason}" for name, reason in recopied.items()}
+        await delete_topics(client, dropped, reasons)
 
         async def mirror(topic: CutTopic) -> None:
             if topic.name not in links:
@@ -112,7 +117,7 @@ class TopicMirror:
         self.warnings = {name: text for name, text in self.warnings.items() if name in shapes}
         for name, one in self._existing.items():
             is_own = not one.standby_source and name != STANDBY_JOURNAL_TOPIC
-            if is_own and name not in shapes and matches(name, self._recopy):
+            if is_own and name not in shapes and matches(name, self._recopy.patterns):
                 self.warnings[name] = f"topic {name!r} is not copied from the source, so it is kept, and is writable"
         self._mirrored = shapes
 

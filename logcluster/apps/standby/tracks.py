@@ -17,6 +17,7 @@ from logcluster.record.control import ControlType, build_control_batch
 from logcluster.record.header import HEADER_SIZE_BYTES, BatchHeader, check_crc, iterate_headers, read_header
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
 
+OWN_TOPIC: Final = "this cluster has a topic of its own with that name"
 _NO_PRODUCER_ID: Final = RESTORED_PRODUCER_ID_MIN - 1
 """No cluster gets as far as allocating it."""
 
@@ -31,10 +32,13 @@ class Taken(NamedTuple):
 
 def diverged(topic: str, reason: str, *, others: str = "") -> StandbyDiverged:
     """The error for a topic whose copy cannot be continued."""
+    recopy = f"run `logcluster standby follow` with `--once --recopy {topic}`"
+    hint = f"to delete this cluster's topic, with any records that only it has, and copy it again, {recopy}"
+    if reason != OWN_TOPIC:
+        hint = f"if the source has lost data, take over with `logcluster standby promote --force`; {hint}"
     return StandbyDiverged(
         f"topic {topic!r} has diverged from the source: {reason}" + (f"; so have {others}" if others else ""),
-        hint=f"to delete this cluster's topic and copy it again, run `logcluster standby follow` with `--once --recopy "
-        f"{topic}`; to keep it, add `--exclude {topic}`",
+        hint=f"{hint}; to keep it, add `--exclude {topic}`",
         topic=topic,
         reason=reason,
     )

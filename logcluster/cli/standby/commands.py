@@ -188,6 +188,7 @@ async def promote(
     loss = "not copied"
     if result.cut_time_ms is not None:
         loss = "copied completely" if result.is_planned else f"copied up to {time_text(result.cut_time_ms)}"
+        loss += ", as far as it was followed" if found.options.topics or found.options.exclude else ""
     done(settings, asdict(result), f"promoted: {contents}; cluster {result.source_id} was {loss}")
 
 

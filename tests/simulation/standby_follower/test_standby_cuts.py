@@ -28,7 +28,7 @@ def test_a_partition_without_a_leader_is_named_and_holds_up_nothing_once_it_is_e
         await west.follow_once(east, topics=("orders",))
         await west.follow_once(east, exclude=("frail",))
         (warning,) = (await west.promote(east)).warnings
-        assert "'frail' was not in the last complete cut" in warning
+        assert "'frail' stays read-only" in warning
         assert (await west.committed("orders"), await west.offsets("g")) == ([b"a"], {("orders", 0): 1})
 
     play(script, brokers=3)

@@ -313,12 +313,13 @@ def test_the_old_primary_has_diverged_after_a_forced_promotion_until_it_is_copie
         await send(west.client, "a", [b"kept"])
         with pytest.raises(errors.StandbyDiverged, match=r"a topic of its own.*so have b"):
             await east.follow_once(west)
-        assert (await east.status()).state == "diverged"
+        assert (await east.status()).state == "none"
 
         for topic in "ab":
             await east.admin.alter_topic(topic, {"standby.source": "west"})
         with pytest.raises(errors.StandbyDiverged, match="other records at offset 0"):
             await east.follow_once(west)
+        assert (await east.status()).state == "diverged"
         await west.admin.delete_records({("a", 0): 1})
         with pytest.raises(errors.StandbyDiverged, match="other records at offset 0"):
             await east.follow_once(west)

@@ -1,10 +1,14 @@
 """Clusters in an unexpected role: a demoted primary, and swapped arguments."""
 
+import logging
+from unittest.mock import AsyncMock
+
 import pytest
 from support.sim.backups import send
 from support.sim.standby_pair import play
 
 from logcluster.apps.standby import ClusterSource
+from logcluster.apps.standby.source import Fetched, SourceCut
 from logcluster.model import errors
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 
@@ -107,13 +111,121 @@ def test_recopying_names_the_topics_that_only_the_old_primary_has():
 
 def test_a_failed_planned_promotion_says_that_the_follower_has_stopped(monkeypatch):
     async def refuse(*arguments, **options):
-        raise errors.StandbyRefused("in use")
+        raise errors.StandbyRefused("in use", hint="use `logcluster standby promote --force`")
 
     async def script(east, west):
         await west.follow_once(east)
         with pytest.raises(errors.StandbyRefused, match="the follower has stopped") as refusal:
             await west.promote(east)
-        assert "standby follow" in refusal.value.hint
+        assert "standby follow" in refusal.value.hint and refusal.value.hint.count("--force") == 1
 
     monkeypatch.setattr(ClusterSource, "freeze", refuse)
     play(script)
+
+
+@pytest.mark.parametrize("refusal", ["swapped", "own topic", "promoted before"])
+def test_a_refused_first_follow_leaves_the_cluster_as_it_was(refusal):
+    async def script(east, west):
+        await east.admin.create_topic("orders", partitions=1)
+        if refusal == "own topic":
+            await west.admin.create_topic("orders", partitions=1)
+        else:
+            await west.follow_once(east)
+        if refusal == "promoted before":
+            await west.promote(east)
+            await east.follow_once(west)
+            east, west = west, east
+            await east.admin.create_topic("new", partitions=1)
+            await west.follow_once(east)
+        before = await east.status()
+        with pytest.raises((errors.StandbyRefused, errors.StandbyDiverged)):
+            await east.follow_once(west, recopy=["other"])
+        assert await east.status() == before
+        assert before.state == "promoted" or "__standby_journal" not in await east.admin.list_topics(
+            include_internal=True
+        )
+
+    play(script)
+
+
+def test_one_copy_of_a_kafka_cluster_that_lists_no_topics_is_refused(monkeypatch):
+    async def cut(self, write_section):
+        return SourceCut("east", 0, (), is_consistent=False)
+
+    async def script(east, west):
+        with pytest.raises(errors.StandbyRefused, match="lists no topic"):
+            await west.follow_once(east)
+        assert (await west.status()).state == "none"
+
+    monkeypatch.setattr(ClusterSource, "cut", cut)
+    play(script)
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_copy_that_is_no_longer_followed_stays_read_only_and_never_replaces_its_original(is_forced):
+    async def script(east, west):
+        for topic in ("orders", "left"):
+            await east.admin.create_topic(topic, partitions=1)
+            await send(east.client, topic, [b"a"])
+        await west.follow_once(east)
+        await send(east.client, "left", [b"b"])
+        await west.follow_once(east, exclude=("left",))
+        (warning,) = (await west.status()).warnings
+        assert "'left' is no longer followed" in warning
+        promotion = await west.promote(None if is_forced else east)
+        assert promotion.topics == ("orders",)
+        (warning,) = promotion.warnings
+        assert "`logcluster topic alter left --unset standby.source`" in warning
+        assert (await west.status()).state == "promoted"
+        await send(west.client, "orders", [b"b"])
+        with pytest.raises(errors.TopicReadOnly):
+            await send(west.client, "left", [b"refused"])
+
+        assert "'left' is a stale copy" in str((await east.follow_once(west, recopy=["*"])).warnings)
+        await east.promote(west)
+        assert await east.committed("left") == await east.committed("orders") == [b"a", b"b"]
+        await west.admin.alter_topic("left", unset=["standby.source"])
+        await west.world.sleep_ms(300)
+        await send(west.client, "left", [b"c"])
+
+    play(script)
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_recopying_deletes_a_topic_only_once(is_own, monkeypatch):
+    deleted = []
+
+    async def fetch(self, leader_id, wanted, *, wait_ms):
+        assert len(deleted) < 5
+        return [Fetched(one.partition, is_truncated=True) for one in wanted]
+
+    async def script(east, west):
+        await east.admin.create_topic("orders", partitions=1)
+        await (west.admin.create_topic("orders", partitions=1) if is_own else west.follow_once(east))
+        await send(east.client, "orders", [b"a"])
+        monkeypatch.setattr(ClusterSource, "fetch", fetch)
+        with pytest.raises(errors.StandbyDiverged) as refusal:
+            await west.follow_once(east, recopy=["*"])
+        assert "promote --force" in refusal.value.hint
+
+    monkeypatch.setattr(
+        logging.getLogger("logcluster.standby"), "warning", lambda text, *args: deleted.append(text % args)
+    )
+    play(script)
+    (line,) = deleted
+    assert line.startswith("deleted topic 'orders' of the standby, to copy it again: ")
+
+
+def test_status_and_the_log_follow_a_problem_that_changes(monkeypatch):
+    lines = []
+
+    async def script(east, west):
+        async with west.following(east):
+            for error in (errors.TopicAuthorizationFailed("first"), errors.GroupAuthorizationFailed("second")):
+                monkeypatch.setattr(ClusterSource, "cut", AsyncMock(side_effect=error))
+                await west.world.sleep_ms(7_000)
+                assert (await west.status()).problem.message == f"source: {error.message}"
+
+    monkeypatch.setattr(logging.getLogger("logcluster.standby"), "warning", lambda _text, cause: lines.append(cause))
+    play(script)
+    assert lines == ["source: first", "source: second"]

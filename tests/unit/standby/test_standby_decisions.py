@@ -16,7 +16,7 @@ from logcluster.apps.standby.head import (
     encode_head,
     status_of,
 )
-from logcluster.apps.standby.plans import Existing, Plan, plan_topics
+from logcluster.apps.standby.plans import Existing, Plan, Recopy, plan_topics
 from logcluster.model.errors import StandbyDiverged, StandbyRefused
 
 HEAD = Head(
@@ -37,7 +37,7 @@ TOPIC = CutTopic(
 
 
 def plan(topics, existing, head=HEAD, recopy=()):
-    return plan_topics(topics, {"a": existing}, head, own_id="west", recopy=recopy)
+    return plan_topics(topics, {"a": existing}, head, own_id="west", recopy=Recopy(recopy))
 
 
 def test_a_head_survives_its_encoding():
@@ -79,10 +79,10 @@ def test_following_resumes_after_an_abandoned_switch_but_not_with_another_source
 
 
 def test_only_the_copy_of_a_deleted_topic_is_dropped():
-    assert plan([], OWNED) == Plan({"a": "0a"}, {})
+    assert plan([], OWNED) == Plan({"a": "0a"}, {}, {})
     assert not plan([], OWNED._replace(config={})).dropped
     unlinked, both = Head(source_id="east"), {"a": OWNED, "b": OWNED._replace(topic_id="0b")}
-    assert plan_topics([TOPIC], both, unlinked, own_id="west", recopy=()).dropped == {"b": "0b"}
+    assert plan_topics([TOPIC], both, unlinked, own_id="west", recopy=Recopy()).dropped == {"b": "0b"}
     with pytest.raises(StandbyRefused, match="may have lost its data"):
         plan([], OWNED, unlinked)
     assert not plan([TOPIC], OWNED, Head(source_id="east")).dropped
@@ -91,12 +91,12 @@ def test_only_the_copy_of_a_deleted_topic_is_dropped():
 
 
 def test_an_interrupted_deletion_is_completed():
-    assert plan([TOPIC], OWNED, replace(HEAD, links={}, dropped={"a": "0a"})) == Plan({"a": "0a"}, {})
+    assert plan([TOPIC], OWNED, replace(HEAD, links={}, dropped={"a": "0a"})) == Plan({"a": "0a"}, {}, {})
 
 
 @pytest.mark.parametrize("existing", [OWNED._replace(config={}), OWNED._replace(partition_count=2)])
 def test_a_diverged_topic_is_dropped_only_on_request(existing):
     with pytest.raises(StandbyDiverged):
         plan([TOPIC], existing, recopy=("b",))
-    assert plan([TOPIC], existing, recopy=("*",)) == Plan({"a": "0a"}, {})
-    assert plan([TOPIC], OWNED, recopy=("*",)) == Plan({}, HEAD.links)
+    assert plan([TOPIC], existing, recopy=("*",))[:2] == ({"a": "0a"}, {})
+    assert plan([TOPIC], OWNED, recopy=("*",)) == Plan({}, HEAD.links, {})
