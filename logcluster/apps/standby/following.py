@@ -78,7 +78,11 @@ async def follow(
             "recopying deletes topics, so a follower that may be restarted must not do it",
             hint="add --once, and then follow without --recopy",
         )
-    source_id = await source.cluster_id()
+    try:
+        source_id = await source.cluster_id()
+    except LogClusterError as error:
+        facts = {**error.facts, "waiting_for": "source"}  # no request is in doubt
+        raise type(error)(f"source: {error.message}", hint=error.hint, **facts) from error
     if source_id == client.cluster_id:
         raise StandbyRefused(
             "a cluster cannot follow itself",

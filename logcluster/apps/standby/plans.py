@@ -10,11 +10,10 @@ from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.standby.head import Head, Link
 from logcluster.apps.standby.tracks import OWN_TOPIC, diverged, vanished
 from logcluster.apps.standby.values import FollowOptions, matches
+from logcluster.core.metadata.standby_topics import STALE
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import StandbyRefused
 
-STALE: Final = ".stale"
-"""A promotion appends it to the `standby.source` of a copy that is no longer followed, which stays read-only."""
 _OTHERS_SHOWN_MAX: Final = 5
 
 

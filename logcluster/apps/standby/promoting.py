@@ -19,7 +19,7 @@ from logcluster.apps.standby.following import TIMEOUT_MS_DEFAULT, Follower
 from logcluster.apps.standby.head import Head, Link, Seal
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
-from logcluster.apps.standby.plans import STALE, Existing
+from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.status import DEMOTED, PROMOTING, UNSEALED, demoted_topics
 from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
@@ -29,6 +29,7 @@ from logcluster.client.connections import call
 from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
+from logcluster.core.metadata.standby_topics import STALE
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
 from logcluster.model.ids import TopicId

@@ -6,10 +6,11 @@ from typing import Final
 
 from logcluster.apps.standby.head import Head, status_of
 from logcluster.apps.standby.journal import read_head
-from logcluster.apps.standby.plans import STALE, Existing
+from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.topics import survey
 from logcluster.apps.standby.values import Problem, Status
 from logcluster.client.client import Client
+from logcluster.core.metadata.standby_topics import STALE
 from logcluster.model.errors import TopicAuthorizationFailed
 
 PROMOTING: Final = ".promoting"

@@ -8,7 +8,7 @@ from typing import Final
 
 from logcluster.core.metadata.group_config import queue_policy
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.standby_topics import standby_source_of
+from logcluster.core.metadata.standby_topics import STALE, standby_source_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import FIFO_SUFFIX, PRIORITY_DEFAULT, TOPIC_PREFIX, mirrored
 from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, LogClusterError
@@ -43,7 +43,8 @@ def amqp_standby_source(image: MetadataImage) -> str:
     A cluster whose AMQP queues are all its own serves them, even while it follows other topics.
     """
     queues = [topic for topic in image.topics.values() if topic.name.startswith(RESOURCE_PREFIXES)]
-    return max(map(standby_source_of, queues or image.topics.values()), default="")
+    sources = map(standby_source_of, queues or image.topics.values())
+    return max((source for source in sources if not source.endswith(STALE)), default="")
 
 
 def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:

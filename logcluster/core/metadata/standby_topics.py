@@ -11,6 +11,8 @@ from logcluster.model.ids import TopicId
 from logcluster.model.standby.errors import read_only_error
 
 PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
+STALE: Final = ".stale"
+"""A promotion appends it to the `standby.source` of a copy that is no longer followed, which stays read-only."""
 
 
 def standby_source_of(topic: TopicImage | None) -> str:

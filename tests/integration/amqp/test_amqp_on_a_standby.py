@@ -64,3 +64,11 @@ def test_a_cluster_with_its_own_amqp_queues_refuses_only_while_it_follows_others
         wait_until(lambda: not refusal_of(cluster))
         client.admin.create_topic("amqp.invoices", partitions=1, config=STANDBY)
         wait_until(lambda: refusal_of(cluster))
+
+
+def test_a_stale_copy_that_a_promotion_has_left_does_not_make_the_cluster_a_standby(cluster):
+    with connect(cluster.bootstrap) as client:
+        client.admin.create_topic("orders", partitions=1, config=STANDBY)
+        wait_until(lambda: refusal_of(cluster))
+        client.admin.alter_topic("orders", {"standby.source": "east.stale"})
+        wait_until(lambda: not refusal_of(cluster))

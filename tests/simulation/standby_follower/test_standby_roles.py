@@ -229,3 +229,13 @@ def test_status_and_the_log_follow_a_problem_that_changes(monkeypatch):
     monkeypatch.setattr(logging.getLogger("logcluster.standby"), "warning", lambda _text, cause: lines.append(cause))
     play(script)
     assert lines == ["source: first", "source: second"]
+
+
+def test_a_source_that_cannot_be_reached_at_the_start_leaves_no_request_in_doubt(monkeypatch):
+    async def script(east, west):
+        with pytest.raises(errors.Disconnected, match="source: down") as refusal:
+            await west.follow_once(east)
+        assert "waiting_for" in refusal.value.facts
+
+    monkeypatch.setattr(ClusterSource, "cluster_id", AsyncMock(side_effect=errors.Disconnected("down")))
+    play(script)
