@@ -282,7 +282,11 @@ class RoutingSession:
         view = self._catalog.view
         if exchange != DEFAULT_EXCHANGE:
             self._check(Operation.WRITE_TOPIC, exchange)
-            found = self._find_exchange(exchange)
+            try:
+                found = self._find_exchange(exchange)
+            except ExchangeNotFound:
+                self._relay.check_may_drop()  # a standby receives its exchanges at promotion
+                raise
             if found.is_internal:
                 raise ReservedName(
                     f"cannot publish to internal exchange '{exchange}' in vhost '{self.virtual_host}'", hint=""

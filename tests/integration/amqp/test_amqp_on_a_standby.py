@@ -49,7 +49,7 @@ def test_a_standby_refuses_a_message_without_a_queue_until_it_is_promoted(cluste
         client.admin.create_topic("orders", partitions=1, config=STANDBY)
         wait_until(lambda: refusal_of(cluster))
         for mode in ("confirm_delivery", "tx_select", None):
-            for options in ({}, {"exchange": "amq.topic"}, {"mandatory": True}):
+            for options in ({}, {"exchange": "amq.topic"}, {"exchange": "shop"}, {"mandatory": True}):
                 assert "standby of cluster east" in refusal_of(cluster, mode, **options)
         client.admin.alter_topic("orders", unset=list(STANDBY))
         wait_until(lambda: not refusal_of(cluster))
