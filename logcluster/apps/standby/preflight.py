@@ -50,9 +50,9 @@ async def check_first_follow(
         raise type(error)(f"source: {error.message}", hint=error.hint, **error.facts) from error
     if is_new and has_own_topics and not cut.topics:
         raise StandbyRefused(
-            "this cluster has topics of its own, and the source has none",
+            "this cluster has topics of its own, and the source has none to follow",
             hint="the global --bootstrap or --profile names the standby, and --source the primary; if they do, "
-            "create a topic in the source first",
+            "check --topics and --exclude, or create a topic in the source first",
         )
     if once and not cut.is_consistent and not cut.topics:
         raise StandbyRefused(

@@ -142,7 +142,8 @@ async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeou
 def _stale_warning(name: str) -> str:
     return (
         f"topic {name!r} stays read-only: it was no longer followed, so it may lack records and offsets; to use it "
-        f"nevertheless, run `logcluster topic alter {name} --unset {STANDBY_SOURCE_KEY}`"
+        f"nevertheless, run `logcluster topic alter {name} --unset {STANDBY_SOURCE_KEY}`, and save the old primary's "
+        "records before the way back, which then replaces them"
     )
 
 

@@ -79,7 +79,7 @@ def test_a_selection_leaves_other_topics_and_earlier_copies_alone():
         assert [topic.name for topic in status.topics] == ["shop.a"]
         promotion = await standby.promote(primary)
         assert list(await standby.logs()) == [("shop.a", 0), ("shop.b", 0)]
-        assert "'shop.b' stays read-only" in promotion.warnings[0]
+        assert "'shop.b' stays read-only" in promotion.warnings[0] and "save the old" in promotion.warnings[0]
         assert await primary.overrides("other") == {}
 
     play(script)
