@@ -188,7 +188,6 @@ class ReplicaUpkeep:
         if len(replica.producers):
             replica.ensure_snapshot(end_offset)
             await self._disk.run(partial(log.sync_producer_snapshot, end_offset))
-        failpoint("replication.upkeep.before_retention")
         log.apply_retention(self._clock.now_ms(), high_watermark=end_offset, retention_ms=None, retention_bytes=None)
         # A minute of uploaded segments could be many times the local retention.
         self._trash.append((AT_ONCE, log.take_trash()))
@@ -278,11 +277,11 @@ class ReplicaUpkeep:
     def apply_retention_to(self, partition: Partition, *, wall_ms: int) -> None:
         """Delete old segments of one partition. A tiered one is left to `_delete_given_up`, in a later turn."""
         log = partition.log
+        failpoint("replication.upkeep.before_retention")
         if partition.replica.is_tiered:
             if log.size_bytes and log.files.segments.segments[0].next_offset <= log.log_start_offset:
                 self.note_trimmed(partition.topic_id_partition)
             return
-        failpoint("replication.upkeep.before_retention")
         with suppress(LogClusterError):  # the directory has stopped, and says so itself
             log.apply_retention(
                 wall_ms,
