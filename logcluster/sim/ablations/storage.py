@@ -132,7 +132,7 @@ ABLATIONS: Final = (
         expected=frozenset({"reserve-taken"}),
         profile="full-disks",
         patch=Patch(
-            Edit(Leadership._write_accepted, "replica.space.take(size_bytes) >= _FULL", "False"),
+            Edit(Leadership._take_room, "space.take(size_bytes) >= _FULL", "False"),
             Edit(Following.append, "replica.space.take(len(data)) is _NO_ROOM", "False"),
         ),
     ),

@@ -101,6 +101,7 @@ class FakeAdmin:
         self.queues = FakeQueues()
         self.groups = SimpleNamespace(list=AsyncMock(return_value=[]))
         self.describe_config = AsyncMock(return_value={})
+        self.list_topics = AsyncMock(return_value={})
         self.calls: list[tuple[Any, ...]] = []
         self.error: Exception | None = None
 
