@@ -259,7 +259,8 @@ def test_an_interrupted_restore_is_repeated(backup, cluster, monkeypatch):
 def test_a_renamed_topic_is_no_queue_and_a_conflict_is_a_warning(backup, cluster):
     run("amqp exchange declare orders --type fanout")
     warnings = facts("backup restore --topic amqp.jobs=copy --topic amqp.other", backup)["warnings"]
-    assert ["not an AMQP queue" in text for text in warnings] == [True, False]
+    assert ["not an AMQP queue" in text for text in warnings] == [True, False, False]
+    assert "has joined these queue groups" in warnings[2]
     assert "exchange 'orders' was not restored" in warnings[1]
     assert names("queue") == ["other"]
     assert not any(key.startswith("queue.") for key in facts("apply --export")["topics"]["copy"]["config"])
