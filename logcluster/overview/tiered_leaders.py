@@ -35,7 +35,7 @@ async def describe_leaders(client: Client, topics: Iterable[TopicFacts], *, wait
 
     found = TieredLeaders({}, {})
     tiered = [topic for topic in topics if topic.is_tiered]
-    names = [tiered[0].name] if len(tiered) == 1 else []
+    names = [topic.name for topic in tiered]
     deadline = asyncio.get_running_loop().time() + wait_ms / 1000
 
     async def ask(broker_id: int) -> None:
