@@ -133,7 +133,7 @@ class Following(Role[int]):
             log.append_across_start(data, headers, now_ms=wall_ms)
             log.high_watermark = replica.high_watermark
             if len(replica.producers):  # the snapshot from the leader was removed with the empty segment
-                replica.save_leaders_producers(headers[0].base_offset)
+                replica.write_durable_snapshot(headers[0].base_offset)
         else:
             log.append(data, headers, allow_gap=True, now_ms=wall_ms)
         replica.replicated_record_count += sum([header.record_count for header in headers])

@@ -227,7 +227,7 @@ class Replica:
         """A segment begins: remember the producers up to here, so that a restart replays little."""
         self.log.write_producer_snapshot(base_offset, self.producers.encode_snapshot(base_offset))
 
-    def ensure_snapshot(self, offset: int) -> None:
+    def ensure_producer_snapshot(self, offset: int) -> None:
         """Write the snapshot at the end of a segment below the log start again, if a power failure has lost it."""
         snapshot = self.log.latest_producer_snapshot(offset)
         if snapshot is None or snapshot[0] != offset:
@@ -259,9 +259,9 @@ class Replica:
         if producers:
             probe("producer.state.taken_from_leader")
             self.producers.load_snapshot(producers, now_ms=self.clock.monotonic_ms())
-            self.save_leaders_producers(offset)
+            self.write_durable_snapshot(offset)
 
-    def save_leaders_producers(self, offset: int) -> None:
+    def write_durable_snapshot(self, offset: int) -> None:
         """Store the producer state of a log that begins at `offset`. It is synced, because no batch can rebuild it."""
         self.log.write_producer_snapshot(offset, self.producers.encode_snapshot(offset))
         self.log.sync_producer_snapshot(offset)

@@ -172,12 +172,12 @@ class ReplicaUpkeep:
                 continue
             if partition.replica.is_tiered:
                 with suppress(LogClusterError):  # the directory has stopped, and says so itself
-                    await self._delete_given_up(partition.replica)
+                    await self._delete_tiered_segments(partition.replica)
             else:
                 self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
 
-    async def _delete_given_up(self, replica: Replica) -> None:
-        """Delete the segments of a tiered partition that its leader has given up.
+    async def _delete_tiered_segments(self, replica: Replica) -> None:
+        """Delete the segments of a tiered partition that lie below its local start offset.
 
         Their records stay readable, so a producer that repeats one must be recognized even after a power failure.
         """
@@ -186,7 +186,7 @@ class ReplicaUpkeep:
         if end_offset is None:
             return
         if len(replica.producers):
-            replica.ensure_snapshot(end_offset)
+            replica.ensure_producer_snapshot(end_offset)
             await self._disk.run(partial(log.sync_producer_snapshot, end_offset))
         log.apply_retention(self._clock.now_ms(), high_watermark=end_offset, retention_ms=None, retention_bytes=None)
         # A minute of uploaded segments could be many times the local retention.
@@ -275,7 +275,7 @@ class ReplicaUpkeep:
         self._collect_trash(now_ms)
 
     def apply_retention_to(self, partition: Partition, *, wall_ms: int) -> None:
-        """Delete old segments of one partition. A tiered one is left to `_delete_given_up`, in a later turn."""
+        """Delete old segments of one partition. A tiered one is left to `_delete_tiered_segments`, in a later turn."""
         log = partition.log
         failpoint("replication.upkeep.before_retention")
         if partition.replica.is_tiered:
