@@ -25,7 +25,6 @@ _HEADINGS: Final[dict[int, str]] = {
     HTTPStatus.FORBIDDEN: "Not allowed",
     HTTPStatus.NOT_FOUND: "Not found",
     HTTPStatus.INTERNAL_SERVER_ERROR: "Something went wrong",
-    HTTPStatus.BAD_GATEWAY: "These records are damaged",
     HTTPStatus.SERVICE_UNAVAILABLE: "The cluster is not available",
 }
 
@@ -56,6 +55,8 @@ def heading_of(error: Failure) -> str:
     """The heading of the error's page."""
     if isinstance(error, errors.RemoteStorageUnavailable):
         return "The object store is not available"
+    if isinstance(error, errors.RemoteDataDamaged):
+        return "These records are damaged"
     return _HEADINGS.get(status_of(error), "That did not work")
 
 
