@@ -29,10 +29,10 @@ async def check_first_follow(
 
     async def keep_rights(name: str, parts: AsyncIterable[bytes]) -> None:
         if name == sections.RIGHTS:
-            rights.clear()
-        async for part in parts:
-            if name == sections.RIGHTS:
-                rights.append(part)
+            rights[:] = [part async for part in parts]
+        else:
+            async for _ in parts:
+                pass
 
     async def read_rights(_name: str) -> AsyncIterator[bytes]:
         for part in rights:
