@@ -49,12 +49,14 @@ class Purpose:
         error: raised when a request fails.
         endpoint_option: the option or setting that gives the endpoint.
         instance_hint: how to use the credentials of the machine.
+        no_bucket_hint: what to do if the bucket does not exist.
         without_obstore, install_hint: the error if obstore is not installed.
     """
 
     error: type[LogClusterError]
     endpoint_option: str
     instance_hint: str
+    no_bucket_hint: str
     without_obstore: str
     install_hint: str
 
@@ -124,8 +126,7 @@ class Bucket:
         status = found[1] if (found := re.search(r"status(?: code)?: (\d{3})", text)) else ""
         answer = " ".join(part for part in (status, code) if part)
         if code in _NO_BUCKET_CODES or (status == "404" and code != "NoSuchUpload"):
-            hint = "check its name; create the bucket only if the cluster has never uploaded to it"
-            return f"bucket {bucket!r} does not exist at {service}", hint
+            return f"bucket {bucket!r} does not exist at {service}", self._purpose.no_bucket_hint
         if status in {"401", "403"}:
             return (
                 f"{service} denied access ({answer})",

@@ -17,6 +17,7 @@ _TIERING: Final = Purpose(
     error=RemoteStorageUnavailable,
     endpoint_option="tiering.endpoint",
     instance_hint="to use the identity of the machine or pod instead, set tiering.instance_credentials=true",
+    no_bucket_hint="check its name; create the bucket only if the cluster has never uploaded to it",
     without_obstore="tiered storage in a bucket requires the obstore package",
     install_hint="run `pip install 'logcluster[server]'`",
 )

@@ -66,6 +66,7 @@ def test_errors_name_their_cause_and_no_secret(monkeypatch):
         unused.bind(("127.0.0.1", 0))
         dead = backup("ls", "s3://backups/x", "--endpoint", f"http://127.0.0.1:{unused.getsockname()[1]}")
     missing = backup("ls", "s3://absent/x")
+    assert "create the bucket, or check its name" in missing.stderr
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong-secret")
     denied = backup("ls", "s3://backups/x")
     for result, text in ((dead, "no valid response"), (missing, "does not exist"), (denied, "denied access (403")):

@@ -16,6 +16,7 @@ _BACKUPS: Final = Purpose(
     error=BackupStoreFailed,
     endpoint_option="--endpoint or AWS_ENDPOINT_URL",
     instance_hint="to use the role of an EC2 instance instead of keys, set AWS_EC2_METADATA_DISABLED=false",
+    no_bucket_hint="create the bucket, or check its name",
     without_obstore="backups in S3 require the obstore package",
     install_hint="run `pip install 'logcluster[backup]'`",
 )
