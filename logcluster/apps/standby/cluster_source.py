@@ -22,6 +22,7 @@ from logcluster.apps.standby.values import FollowOptions
 from logcluster.client.client import Client
 from logcluster.client.connections import call
 from logcluster.core.metadata.records import MetadataRecord
+from logcluster.core.metadata.standby_topics import STALE
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import (
     LogClusterError,
@@ -93,7 +94,7 @@ class ClusterSource:
             # The metadata of a source that has lost its disks starts over, and the cache would ignore it as older.
             context.cache.metadata_offset = -1
             await context.metadata.refresh()
-        if any(topic.standby_source for topic in cut.topics):
+        if any(topic.standby_source and not topic.standby_source.endswith(STALE) for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
         return SourceCut(cut.cluster_id, cut.started_ms, cut.topics, tuple(warnings))
 

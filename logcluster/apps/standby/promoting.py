@@ -29,7 +29,7 @@ from logcluster.client.connections import call
 from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
-from logcluster.core.metadata.standby_topics import STALE
+from logcluster.core.metadata.standby_topics import STALE, read_only_error
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
 from logcluster.model.ids import TopicId
@@ -140,11 +140,8 @@ async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeou
 
 
 def _stale_warning(name: str) -> str:
-    return (
-        f"topic {name!r} stays read-only: it was no longer followed, so it may lack records and offsets; to use it "
-        f"nevertheless, run `logcluster topic alter {name} --unset {STANDBY_SOURCE_KEY}`, and save the old primary's "
-        "records before the way back, which then replaces them"
-    )
+    hint = read_only_error(name, STALE).hint
+    return f"topic {name!r} stays read-only: it was no longer followed, so it may lack records and offsets; {hint}"
 
 
 class _Promoter:

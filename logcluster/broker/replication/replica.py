@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterable
 
 from logcluster.broker.replication.ports import RemoteReads
 from logcluster.broker.replication.producer_recovery import load_producers
+from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
-from logcluster.model.standby.errors import read_only_error
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import read_marker
@@ -160,7 +160,7 @@ class Replica:
     def check_writable(self) -> None:
         """Raise `TopicReadOnly` while the topic belongs to a standby, and only its follower may change it."""
         if self.config.standby_source:
-            raise read_only_error(self.topic)
+            raise read_only_error(self.topic, self.config.standby_source)
 
     def mark_dirty(self) -> None:
         """There is something to flush."""

@@ -6,9 +6,8 @@ from typing import Final
 
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
-from logcluster.model.errors import InvalidRequest, PreconditionFailed
+from logcluster.model.errors import InvalidRequest, PreconditionFailed, TopicReadOnly
 from logcluster.model.ids import TopicId
-from logcluster.model.standby.errors import read_only_error
 
 PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
 STALE: Final = ".stale"
@@ -25,10 +24,22 @@ def is_read_only(image: MetadataImage, topic_id: TopicId) -> bool:
     return bool(standby_source_of(image.topics.get(topic_id)))
 
 
+def read_only_error(topic: str, standby_source: str) -> TopicReadOnly:
+    """Return the error for a change to a topic that has this `standby.source`."""
+    if not standby_source.endswith(STALE):
+        return TopicReadOnly(f"topic {topic!r} is read-only, because it belongs to a standby", topic=topic)
+    return TopicReadOnly(
+        f"topic {topic!r} is read-only, because it is a stale copy that may lack records",
+        hint=f"to use it nevertheless, run `logcluster topic alter {topic} --unset {STANDBY_SOURCE_KEY}`, and save "
+        "the old primary's records before the way back, which then replaces them",
+        topic=topic,
+    )
+
+
 def check_writable(topic: TopicImage | None) -> None:
     """Raise `TopicReadOnly` if the topic belongs to a standby."""
-    if topic is not None and standby_source_of(topic):
-        raise read_only_error(topic.name)
+    if topic is not None and (source := standby_source_of(topic)):
+        raise read_only_error(topic.name, source)
 
 
 def check_standby_source(topic: TopicImage, expected: str | None) -> None:

@@ -14,11 +14,6 @@ class TopicReadOnly(RequestError):
     default_hint = "use the primary cluster, or make this cluster the primary with `logcluster standby promote`"
 
 
-def read_only_error(topic: str) -> TopicReadOnly:
-    """Return the error for a change to a standby's topic."""
-    return TopicReadOnly(f"topic {topic!r} is read-only, because it belongs to a standby", topic=topic)
-
-
 class StandbyRefused(RequestError):
     """The cluster cannot follow this source, or cannot be promoted, in its current state."""
 

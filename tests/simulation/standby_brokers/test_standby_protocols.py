@@ -14,12 +14,12 @@ from logcluster.apps.standby.source import SourcePartition, Wanted
 from logcluster.client.connections import call
 from logcluster.core.cloud.mns.errors import from_broker
 from logcluster.core.cloud.sqs.errors import sqs_error
+from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.model import errors
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
-from logcluster.model.standby.errors import read_only_error
 from logcluster.wire.cloud_queues import definition_to_proto
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ImportCloudQueueRequest, ImportStateRequest
 from logcluster.wire.mqtt_records import encode_record
@@ -34,7 +34,7 @@ def run(cluster, script):
 
 
 def test_every_protocol_reports_a_read_only_topic_as_a_final_error():
-    error = read_only_error("t")
+    error = read_only_error("t", "east")
     assert produce_error_code(error) == POLICY_VIOLATION
     assert amqp_error(error).code == 406
     assert mqtt_error(error).reason == Reason.IMPLEMENTATION_SPECIFIC_ERROR

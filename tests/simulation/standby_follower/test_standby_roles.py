@@ -178,10 +178,12 @@ def test_a_copy_that_is_no_longer_followed_stays_read_only_and_never_replaces_it
         assert "`logcluster topic alter left --unset standby.source`" in warning
         assert (await west.status()).state == "promoted"
         await send(west.client, "orders", [b"b"])
-        with pytest.raises(errors.TopicReadOnly):
+        with pytest.raises(errors.TopicReadOnly) as refusal:
             await send(west.client, "left", [b"refused"])
+        assert "`logcluster topic alter left --unset standby.source`" in refusal.value.hint
 
-        assert "'left' is a stale copy" in str((await east.follow_once(west, recopy=["*"])).warnings)
+        warnings = str((await east.follow_once(west, recopy=["*"])).warnings)
+        assert "'left' is a stale copy" in warnings and "topics of the source are read-only" not in warnings
         await east.promote(west)
         assert await east.committed("left") == await east.committed("orders") == [b"a", b"b"]
         await west.admin.alter_topic("left", unset=["standby.source"])
