@@ -28,12 +28,25 @@ TICK_MS: Final = 200
 NAMES_SHOWN_MAX: Final = 5
 RECOVERING: Final = "still recovering logs and opening listeners"
 DATA_SERVICES: Final = tuple(
-    f"logcluster.v1.{name}Service" for name in ("Data", "Group", "Transaction", "Queue", "Schedule")
+    f"logcluster.v1.{name}Service"
+    for name in (
+        "Data",
+        "Group",
+        "Transaction",
+        "Queue",
+        "Lease",
+        "Schedule",
+        "Routing",
+        "Mqtt",
+        "Restore",
+        "BackupState",
+    )
 )
 METADATA_SERVICE: Final = "logcluster.v1.MetadataService"
 AUTHENTICATION_SERVICE: Final = "logcluster.v1.AuthenticationService"
 CHANGING_SERVICES: Final = ("logcluster.v1.AdminService", "logcluster.v1.RightsService")
 """They pass changes on to the active controller."""
+PUBLIC_SERVICES: Final = (*DATA_SERVICES, METADATA_SERVICE, *CHANGING_SERVICES, AUTHENTICATION_SERVICE)
 WHOLE_SERVER: Final = ""
 """The name under which the standard health service speaks for the server as a whole."""
 

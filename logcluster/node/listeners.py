@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import Final
 
 from logcluster.api.authentication_service import judge_grpc_calls
 from logcluster.api.http_endpoint import HttpEndpoint
 from logcluster.api.http_gate import HttpGate
+from logcluster.api.node_health import PUBLIC_SERVICES
 from logcluster.api.node_observer import NodeObserver
 from logcluster.api.operations import guard
 from logcluster.metrics.node_sources import lane_source, server_source
@@ -24,12 +24,6 @@ from logcluster.rpc.interceptors import Boundary
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.open_files import open_files
-
-PUBLIC_SERVICES: Final = tuple(
-    f"logcluster.v1.{name}Service"
-    for name in ("Data", "Metadata", "Admin", "Group", "Transaction", "Queue", "Schedule", "Rights", "Authentication")
-)
-"""The services that gRPC reflection lists."""
 
 
 class NodeListeners:

@@ -11,6 +11,7 @@ from logcluster.api.node_health import (
     CHANGING_SERVICES,
     DATA_SERVICES,
     METADATA_SERVICE,
+    PUBLIC_SERVICES,
     WHOLE_SERVER,
     HealthWatch,
     Observed,
@@ -22,7 +23,7 @@ from logcluster.api.node_health import (
     serving,
     state_of,
 )
-from logcluster.node.listeners import PUBLIC_SERVICES
+from logcluster.api.operations import OPERATIONS
 
 FINE = Observed(is_broker=True, is_controller=True, is_started=True, is_shutting_down=False, silence_ms=100)
 CONTROLLER = replace(FINE, is_broker=False, silence_ms=None, has_metadata=False)
@@ -33,6 +34,10 @@ def test_a_node_without_a_complaint_is_alive_started_ready_and_serves() -> None:
     assert state_of(FINE) == "active"
     assert all(serving(FINE).values())
     assert set(serving(FINE)) == {*PUBLIC_SERVICES, WHOLE_SERVER}
+
+
+def test_health_and_reflection_cover_every_public_service() -> None:
+    assert set(PUBLIC_SERVICES) == {path.split("/")[1] for path in OPERATIONS if path.startswith("/logcluster.v1.")}
 
 
 @pytest.mark.parametrize(
