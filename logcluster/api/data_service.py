@@ -82,22 +82,27 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             InvalidRequest: see `check_partition_count`.
         Cancellation: what was appended stays.
         """
+        response, _ = await self.start_produce(request, caller_of(context))
+        return await response
+
+    async def start_produce(
+        self, request: pb.ProduceRequest, caller: Caller
+    ) -> tuple[Awaitable[pb.ProduceResponse], int]:
+        """As `Produce`, but returns once the batches are in order, with the future response and the throttle time."""
         future: asyncio.Future[pb.ProduceResponse] = asyncio.get_running_loop().create_future()
 
         def answer(response: pb.ProduceResponse) -> None:
             if not future.done():
                 future.set_result(response)
 
-        if len(request.partitions) <= PARTITIONS_PER_TURN:
-            self.produce_directly(request, caller_of(context), answer)
-            return await future
-        call, response = self._open(request, caller_of(context), answer)
+        call, response = self._open(request, caller, answer)
         async for item in in_turns(request.partitions, self._turns):
             _append(call, response, item)
         if self._quotas is not None and self._quotas.is_on:
             self._measure(self._quotas, request, call, response)
+        throttle_ms = response.throttle_ms
         call.end()
-        return await future
+        return future, throttle_ms
 
     def produce_directly(
         self, request: pb.ProduceRequest, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
@@ -147,18 +152,16 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
 
     async def Fetch(self, request: pb.FetchRequest, context: Context) -> pb.FetchResponse:  # noqa: N802
         """Read committed records. Cancellation: atomic."""
-        parts, throttle_ms = await self._fetch_parts(request, context, self._write_fetched)
+        parts, throttle_ms = await self.fetch_parts(request, context, self._write_fetched)
         return pb.FetchResponse(partitions=parts, throttle_ms=throttle_ms)
 
     async def fetch_encoded(self, request: pb.FetchRequest, context: Context) -> bytes:
         """As `Fetch`, for a carrier that takes the answer's bytes: records are copied once. Cancellation: atomic."""
-        parts, throttle_ms = await self._fetch_parts(request, context, self._encode_fetched)
+        parts, throttle_ms = await self.fetch_parts(request, context, self.encode_fetched)
         return join_answer(parts, throttle_ms)
 
-    async def _fetch_parts(
-        self, request: pb.FetchRequest, context: Context, write: Write[Part]
-    ) -> tuple[list[Part], int]:
-        """Read; returns the parts of the answer, and for how long the client is to fetch nothing."""
+    async def fetch_items(self, request: pb.FetchRequest, context: Context) -> list[FetchPartition]:
+        """Decode the partitions of a request."""
         partitions = request.partitions
         check_partition_count(partitions)
         is_committed_only = request.isolation == pb.ISOLATION_READ_COMMITTED
@@ -166,10 +169,15 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             ClientLocation(request.rack_id, is_external=caller_of(context).is_external) if request.rack_id else None
         )
         if len(partitions) < PARTITIONS_PER_TURN:
-            items = [_fetch_partition(item, is_committed_only, client) for item in partitions]
-        else:
-            many = in_turns(partitions, self._turns)
-            items = [_fetch_partition(item, is_committed_only, client) async for item in many]
+            return [_fetch_partition(item, is_committed_only, client) for item in partitions]
+        return [_fetch_partition(item, is_committed_only, client) async for item in in_turns(partitions, self._turns)]
+
+    async def fetch_parts(
+        self, request: pb.FetchRequest, context: Context, write: Write[Part], items: list[FetchPartition] | None = None
+    ) -> tuple[list[Part], int]:
+        """Read `items`, by default those of the request. Returns the parts of the response, and the throttle time."""
+        if items is None:
+            items = await self.fetch_items(request, context)
         size_bytes_default = getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT)
         fetch = partial(
             self._fetch.fetch,
@@ -210,7 +218,8 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             set_error(part, fetched.error)
         return part, PART_ENVELOPE_SIZE_BYTES + part.ByteSize()
 
-    async def _encode_fetched(self, fetched: FetchedPartition) -> tuple[list[bytes], int]:
+    async def encode_fetched(self, fetched: FetchedPartition) -> tuple[list[bytes], int]:
+        """Encode one partition's part without copying its batches. Returns the pieces and their size."""
         batches, fetched.batches = fetched.batches, b""
         part, _ = await self._write_fetched(fetched)
         pieces = encode_part(FetchedPart(part, batches))

@@ -16,7 +16,9 @@ from logcluster.model.caller import Caller
 _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     "logcluster.v1.DataService": {
         "Produce": Operation.WRITE_TOPIC,
+        "ProduceStream": Operation.WRITE_TOPIC,
         "Fetch": Operation.READ_TOPIC,
+        "FetchStream": Operation.READ_TOPIC,
         "ListOffsets": Operation.DESCRIBE_TOPIC,
         "GetEpochEndOffsets": Operation.DESCRIBE_TOPIC,
         "InitProducerId": Operation.IDEMPOTENT_WRITE,

@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from logcluster.broker.requests.typed_records import HEADER_COST, RECORD_COST, NewRecord, SizeOfRecords, end_step
+from logcluster.broker.requests.typed_records import (
+    HEADER_COST,
+    NO_PRODUCER,
+    RECORD_COST,
+    NewRecord,
+    ProducerSequence,
+    SizeOfRecords,
+    end_step,
+)
 from logcluster.model.errors import InvalidRecord
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX, KIB
 from logcluster.model.steps import STEP_COST_MAX
@@ -17,15 +25,30 @@ Answer = pb.PartitionFetch | queues_pb2.AcquiredRecords
 """What has a list of records."""
 PACKED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 PACKED_AT_ONCE_COUNT_MAX: Final = 1_000
+_PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 
 
 class TypedRecords:
     """The records of one partition in a request to produce; see `NewRecords`."""
 
-    __slots__ = ("_records",)
+    __slots__ = ("_producer", "_records")
 
     def __init__(self, records: record_pb2.RecordList) -> None:
         self._records = records.records
+        self._producer = records.producer if records.HasField("producer") else None
+
+    def producer(self) -> ProducerSequence:
+        """The idempotent producer of the records, or `NO_PRODUCER`."""
+        given = self._producer
+        if given is None:
+            return NO_PRODUCER
+        producer = ProducerSequence(given.producer_id, given.producer_epoch, given.base_sequence)
+        if min(producer) < 0 or producer.producer_epoch > _PRODUCER_EPOCH_MAX:
+            raise InvalidRecord(
+                "producer_id and base_sequence must not be negative, "
+                f"and producer_epoch must be between 0 and {_PRODUCER_EPOCH_MAX}"
+            )
+        return producer
 
     def measure(self) -> SizeOfRecords:
         """Look how large they are, by the first ones: protobuf would serialize all only to count, 60 MiB in 100 ms."""

@@ -52,6 +52,11 @@ class RpcServer:
         """The lane server, or None if this is the gRPC server."""
         return self.transport if isinstance(self.transport, LaneServer) else None
 
+    @property
+    def grpc(self) -> GrpcServer | None:
+        """The gRPC server, or None if this is the lane server."""
+        return None if isinstance(self.transport, LaneServer) else self.transport
+
     def add_public(self, register: Callable[[Servicer, Any], None], servicer: Servicer) -> None:
         """Register a service for clients; `register` is the generated `add_..._to_server` function."""
         register(servicer, self.transport)

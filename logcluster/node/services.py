@@ -7,6 +7,7 @@ from functools import partial
 from logcluster.api.admin_service import AdminServicer
 from logcluster.api.controller_service import ControllerServicer
 from logcluster.api.data_service import DataServicer, serve_fetch_encoded
+from logcluster.api.data_streams import add_data_service
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.node_service import NodeServicer
 from logcluster.api.quorum_description import voters_of
@@ -46,9 +47,11 @@ class DataServices(Component):
         self._restore = RestoreServicer(RestoreRequests(context.replicas, access=context.access))
 
     def add_services(self, server: RpcServer) -> None:
-        server.add_public(data_pb2_grpc.add_DataServiceServicer_to_server, self._servicer)
+        if server.grpc is not None:
+            add_data_service(self._servicer, server.grpc)
         server.add_public(restore_pb2_grpc.add_RestoreServiceServicer_to_server, self._restore)
         if server.lane is not None:
+            server.add_public(data_pb2_grpc.add_DataServiceServicer_to_server, self._servicer)
             serve_fetch_encoded(self._servicer, server.lane)
 
     def end_waits(self) -> None:

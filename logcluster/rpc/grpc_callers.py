@@ -62,6 +62,16 @@ class GrpcCallers:
             if is_welcome(running.caller) is not None:
                 _end(timer, grace_ms)
 
+    async def verify(self, context: Any) -> None:
+        """Verify the credentials of a running call again.
+
+        Raises:
+            LogClusterError: a new call with these credentials would be refused.
+        """
+        _, caller = self._identify(context)
+        if self.authorize is not None:
+            await _authorized(self.authorize, caller, context)
+
     def _known(self, behaviour: Behaviour, authorize: Authorize | None) -> Behaviour:
         async def run(request: Any, context: Any) -> Any:
             try:

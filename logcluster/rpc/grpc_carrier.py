@@ -18,6 +18,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_forwarder import LOOPBACK, GrpcForwarder
 from logcluster.rpc.grpc_intake import GrpcIntake, GrpcLinks
+from logcluster.rpc.grpc_streams import GrpcStreams
 from logcluster.rpc.interceptors import Boundary, GrpcInterceptor, Interceptor
 from logcluster.rpc.mixed_network import PlainCallers
 from logcluster.rpc.request_budget import RequestBudget
@@ -99,6 +100,7 @@ class GrpcServer:
         credentials: grpc.ServerCredentials | None,
         health: Any,
         callers: GrpcCallers,
+        streams: GrpcStreams,
         forwarder: Callable[..., GrpcForwarder] | None = None,
         is_mixed: bool = False,
     ) -> None:
@@ -107,6 +109,7 @@ class GrpcServer:
         """Stands at the port if it serves both TLS and plain text, or limits unauthenticated callers."""
         self._external: GrpcForwarder | None = None
         self.callers = callers
+        self.streams = streams
         self._make_forwarder = forwarder
         self._is_mixed = is_mixed
         self._server = server
@@ -186,6 +189,7 @@ class GrpcServer:
 
     async def stop(self, grace_ms: int) -> None:
         """Say NOT_SERVING, refuse new calls, wait up to `grace_ms` for the open ones, cancel the rest. Idempotent."""
+        self.streams.drain()
         if self._health is not None:
             await self._health.enter_graceful_shutdown()
         forwarders = [one for one in (self.forwarder, self._external) if one is not None]
@@ -264,6 +268,7 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
         credentials=credentials,
         health=health,
         callers=callers,
+        streams=GrpcStreams((boundary, *interceptors), callers=callers, budget=budget, clock=clock),
         forwarder=forwarder if is_mixed or limits_unauthenticated else None,
         is_mixed=is_mixed,
     )

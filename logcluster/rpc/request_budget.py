@@ -203,6 +203,16 @@ class RequestBudget:
         lease.pool.add(lease)
         return lease
 
+    async def wait_for_room(self, caller: Caller, size_bytes: int) -> None:
+        """Wait until a request of this size would be admitted, without keeping the memory."""
+        granted = asyncio.Event()
+        lease = self.reserve(caller, size_bytes, on_granted=granted.set, on_stalled=_nothing)
+        try:
+            if not lease.is_granted:
+                await granted.wait()
+        finally:
+            lease.release()
+
     def charge(self, caller: Caller, size_bytes: int) -> Lease:
         """Count a request that is in memory already, even beyond the budget."""
         lease = Lease(self._pool_for(size_bytes), caller, size_bytes, _nothing, _nothing)

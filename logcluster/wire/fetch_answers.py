@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from logcluster.model.limits import KIB
 from logcluster.record.varint import encode_varint
-from logcluster.wire.gen.logcluster.v1.data_pb2 import FetchResponse, PartitionFetch
+from logcluster.wire.gen.logcluster.v1.data_pb2 import FetchResponse, FetchStreamResponse, PartitionFetch
 from logcluster.wire.message_steps import Buffer, next_field
 
 _SIZED: Final = 2
@@ -19,6 +19,7 @@ _PARTITIONS: Final = FetchResponse.PARTITIONS_FIELD_NUMBER
 _BATCHES: Final = PartitionFetch.BATCHES_FIELD_NUMBER
 _PARTITIONS_TAG: Final = bytes((_PARTITIONS << 3 | _SIZED,))
 _BATCHES_TAG: Final = bytes((_BATCHES << 3 | _SIZED,))
+_STREAMED_TAG: Final = bytes((FetchStreamResponse.RESPONSE_FIELD_NUMBER << 3 | _SIZED,))
 _SPLIT_SIZE_BYTES_MIN: Final = 16 * KIB
 """Smaller answers are copied faster than taken apart."""
 
@@ -50,10 +51,20 @@ def encode_part(part: FetchedPart) -> list[bytes]:
 
 def join_answer(parts: Iterable[list[bytes]], throttle_ms: int = 0) -> bytes:
     """The answer that consists of these parts, as `encode_part` makes them."""
+    return b"".join(_pieces(parts, throttle_ms))
+
+
+def join_stream_answer(parts: Iterable[list[bytes]], throttle_ms: int = 0) -> bytes:
+    """As `join_answer`, within a `FetchStreamResponse`."""
+    pieces = _pieces(parts, throttle_ms)
+    return b"".join((_STREAMED_TAG, encode_varint(sum(map(len, pieces))), *pieces))
+
+
+def _pieces(parts: Iterable[list[bytes]], throttle_ms: int) -> list[bytes]:
     pieces = [FetchResponse(throttle_ms=throttle_ms).SerializeToString()] if throttle_ms else []
     for part in parts:
         pieces += part
-    return b"".join(pieces)
+    return pieces
 
 
 def split_answer(data: bytes | bytearray) -> FetchAnswer:

@@ -30,7 +30,12 @@ GONE = "gone"
 """Called like things that there are not: who may delete or change them shall do no harm here."""
 TOKEN, GONE_TOKEN = (f"{name}#01234567-89ab-cdef-0123-456789abcdef" for name in (ID, GONE))
 NAMES = {ResourceType.TOPIC: TOPIC, ResourceType.GROUP: GROUP, ResourceType.TRANSACTIONAL_ID: ID}
-OF_CLIENTS = [path for path, operation in OPERATIONS.items() if operation is not Operation.ACT_AS_NODE]
+OF_CLIENTS = [
+    path
+    for path, operation in OPERATIONS.items()
+    if operation is not Operation.ACT_AS_NODE and not path.endswith("Stream")
+]
+"""The two data streams exist only on the gRPC port; test_grpc_data_streams.py tests their rights."""
 OF_NODES = [path for path, operation in OPERATIONS.items() if operation is Operation.ACT_AS_NODE]
 BATCH = build_batch([(1, b"key", b"value", ())])
 READ_TOPIC = AclOperation.READ, ResourceType.TOPIC

@@ -113,6 +113,14 @@ class FetchedPartition:
     error: LogClusterError | None = None
     preferred_read_replica: int | None = None
     """The follower from which the client should read instead. There are no records then."""
+    topic_id: bytes = b""
+    leader_epoch: int | None = None
+    """Of the replica that was read."""
+
+    @property
+    def is_sent_elsewhere(self) -> bool:
+        """Whether the client must continue at another offset or another broker."""
+        return self.diverging_epoch is not None or self.preferred_read_replica is not None
 
 
 Part = TypeVar("Part")
@@ -300,7 +308,7 @@ class FetchHandler:
                 break
             part, part_size_bytes = await write(fetched)
             parts.append(part)
-            is_sent_elsewhere = fetched.diverging_epoch is not None or fetched.preferred_read_replica is not None
+            is_sent_elsewhere = fetched.is_sent_elsewhere
             if fetched.next_offset != item.fetch_offset or fetched.error or is_sent_elsewhere:
                 telling.append(part)
                 budget.take(part_size_bytes)
@@ -439,6 +447,8 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
         partition.high_watermark,
         partition.replica.last_stable_offset,
         partition.replica.start_offset,
+        topic_id=partition.topic_id,
+        leader_epoch=partition.leader_epoch,
     )
 
 

@@ -29,7 +29,7 @@ from logcluster.broker.requests.transactional_batches import (
     TransactionJoiner,
     check_transactional,
 )
-from logcluster.broker.requests.typed_records import NewRecords, fill_in_steps
+from logcluster.broker.requests.typed_records import NewRecords, ProducerSequence, fill_in_steps
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     InvalidProducerEpoch,
@@ -253,8 +253,9 @@ class ProduceHandler:
                 raise InvalidRequest("transactional records must be sent as a record batch")
             size_bytes, is_small = batch.measure()
             call.size_bytes += size_bytes
-            producer_id = -1
-            outcome = self._check_records(batch, leadership.replica, is_small=is_small)
+            producer = batch.producer()
+            producer_id = producer.producer_id
+            outcome = self._check_records(batch, producer, leadership.replica, is_small=is_small)
         if isinstance(outcome, CheckedBatch):
             if place.is_new:
                 place.is_new = False
@@ -341,11 +342,13 @@ class ProduceHandler:
             await asyncio.shield(self._new_logs.make(replica.log))
         return await self._checks.check(batch, header, keys, is_brief=_is_brief(header, replica))
 
-    def _check_records(self, records: NewRecords, replica: Replica, *, is_small: bool) -> CheckedBatch | Prepare:
+    def _check_records(
+        self, records: NewRecords, producer: ProducerSequence, replica: Replica, *, is_small: bool
+    ) -> CheckedBatch | Prepare:
         checks = self._checks
-        if checks.is_busy(replica, -1) or not is_small:
-            return partial(self._pack_in_steps, records, replica)
-        batch = self._pack(records, replica)
+        if checks.is_busy(replica, producer.producer_id) or not is_small:
+            return partial(self._pack_in_steps, records, producer, replica)
+        batch = self._pack(records, producer, replica)
         return checks.begin(batch, self._validate(batch, replica), watch_keys(replica))
 
     def _validate(self, batch: bytes, replica: Replica) -> BatchHeader:
@@ -384,7 +387,7 @@ class ProduceHandler:
         call.count += 1
         self._appends.append_now(partition, (checked, call, part, leader_epoch))
 
-    def _pack(self, records: NewRecords, replica: Replica) -> bytes:
+    def _pack(self, records: NewRecords, producer: ProducerSequence, replica: Replica) -> bytes:
         """Make a batch of a few records.
 
         Raises:
@@ -393,20 +396,25 @@ class ProduceHandler:
         builder = self._builder(replica)
         for cost in fill_in_steps(builder, records, now_ms=self._clock.now_ms()):
             self._checks.turns.spend(cost)
-        return builder.build()
+        return _build(builder, producer)
 
-    async def _pack_in_steps(self, records: NewRecords, replica: Replica) -> CheckedBatch:
+    async def _pack_in_steps(self, records: NewRecords, producer: ProducerSequence, replica: Replica) -> CheckedBatch:
         """As `_pack`, for many records, or large ones."""
         turns = self._checks.turns
         builder = self._builder(replica)
         await turns.next()
         await run_in_turns(fill_in_steps(builder, records, now_ms=self._clock.now_ms()), turns)
-        batch = await self._disk.run(builder.build)
+        batch = await self._disk.run(partial(_build, builder, producer))
         return await self._checks.check(batch, self._validate(batch, replica), watch_keys(replica))
 
     def _builder(self, replica: Replica) -> BatchBuilder:
         compression = _COMPRESSION_OF_PACKED[replica.config.compression_type]
         return BatchBuilder(compression=compression, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+
+
+def _build(builder: BatchBuilder, producer: ProducerSequence) -> bytes:
+    producer_id, producer_epoch, base_sequence = producer
+    return builder.build(producer_id=producer_id, producer_epoch=producer_epoch, base_sequence=base_sequence)
 
 
 def _is_brief(header: BatchHeader, replica: Replica) -> bool:

@@ -58,8 +58,23 @@ class SizeOfRecords(NamedTuple):
     """Whether they may be packed at once. If not, the size may be an estimate."""
 
 
+class ProducerSequence(NamedTuple):
+    """The fields that make a batch idempotent."""
+
+    producer_id: int
+    producer_epoch: int
+    base_sequence: int
+
+
+NO_PRODUCER: Final = ProducerSequence(-1, -1, -1)
+
+
 class NewRecords(Protocol):
     """Records of one request, read once and as late as possible: there may be very many."""
+
+    def producer(self) -> ProducerSequence:
+        """Raises InvalidRecord."""
+        ...
 
     def measure(self) -> SizeOfRecords: ...
     def __iter__(self) -> Iterator[NewRecord]:

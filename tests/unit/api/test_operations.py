@@ -67,7 +67,10 @@ OF_CLIENTS = {
     path: operation
     for path, operation in OPERATIONS.items()
     # Who is not known yet begins with the authentication service.
-    if operation is not Operation.ACT_AS_NODE and "AuthenticationService" not in path
+    if operation is not Operation.ACT_AS_NODE
+    and "AuthenticationService" not in path
+    # These carry calls of Produce and Fetch; see test_grpc_data_streams.py.
+    and not path.endswith("Stream")
 }
 
 ORDERS = {"topic": "orders"}

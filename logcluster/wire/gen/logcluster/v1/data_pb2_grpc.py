@@ -23,10 +23,20 @@ class DataServiceStub:
                 request_serializer=logcluster_dot_v1_dot_data__pb2.ProduceRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_data__pb2.ProduceResponse.FromString,
                 _registered_method=True)
+        self.ProduceStream = channel.stream_stream(
+                '/logcluster.v1.DataService/ProduceStream',
+                request_serializer=logcluster_dot_v1_dot_data__pb2.ProduceStreamRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_data__pb2.ProduceStreamResponse.FromString,
+                _registered_method=True)
         self.Fetch = channel.unary_unary(
                 '/logcluster.v1.DataService/Fetch',
                 request_serializer=logcluster_dot_v1_dot_data__pb2.FetchRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_data__pb2.FetchResponse.FromString,
+                _registered_method=True)
+        self.FetchStream = channel.unary_stream(
+                '/logcluster.v1.DataService/FetchStream',
+                request_serializer=logcluster_dot_v1_dot_data__pb2.FetchStreamRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_data__pb2.FetchStreamResponse.FromString,
                 _registered_method=True)
         self.ListOffsets = channel.unary_unary(
                 '/logcluster.v1.DataService/ListOffsets',
@@ -57,9 +67,31 @@ class DataServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ProduceStream(self, request_iterator, context):
+        """Pipelines produce requests. The broker starts them in the order in which they were sent, and
+        sends one response for each, in the same order. Read the responses while you send: the broker
+        stops reading when 32 requests or 4 MiB await their responses. An error of a partition does not
+        affect later requests. An error of a whole request ends the stream after the earlier responses.
+        If the stream breaks, the outcome of every request without a response is unknown.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Fetch(self, request, context):
         """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
         response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FetchStream(self, request, context):
+        """Repeats a fetch, and advances each partition to its `next_offset`. An idle stream gets a
+        response without records every `max_wait_ms` (0 selects 5 s; from 100 ms to 60 s). A partition
+        is reported once and then dropped if it has an `error`, a `diverging_epoch` or a
+        `preferred_read_replica`. The stream ends when no partition is left. The broker enforces quotas
+        by pausing the stream. A new leader epoch or topic ID is an `error` of the partition.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -94,10 +126,20 @@ def add_DataServiceServicer_to_server(servicer, server):
                     request_deserializer=logcluster_dot_v1_dot_data__pb2.ProduceRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_data__pb2.ProduceResponse.SerializeToString,
             ),
+            'ProduceStream': grpc.stream_stream_rpc_method_handler(
+                    servicer.ProduceStream,
+                    request_deserializer=logcluster_dot_v1_dot_data__pb2.ProduceStreamRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_data__pb2.ProduceStreamResponse.SerializeToString,
+            ),
             'Fetch': grpc.unary_unary_rpc_method_handler(
                     servicer.Fetch,
                     request_deserializer=logcluster_dot_v1_dot_data__pb2.FetchRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_data__pb2.FetchResponse.SerializeToString,
+            ),
+            'FetchStream': grpc.unary_stream_rpc_method_handler(
+                    servicer.FetchStream,
+                    request_deserializer=logcluster_dot_v1_dot_data__pb2.FetchStreamRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_data__pb2.FetchStreamResponse.SerializeToString,
             ),
             'ListOffsets': grpc.unary_unary_rpc_method_handler(
                     servicer.ListOffsets,
@@ -155,6 +197,33 @@ class DataService:
             _registered_method=True)
 
     @staticmethod
+    def ProduceStream(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/logcluster.v1.DataService/ProduceStream',
+            logcluster_dot_v1_dot_data__pb2.ProduceStreamRequest.SerializeToString,
+            logcluster_dot_v1_dot_data__pb2.ProduceStreamResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def Fetch(request,
             target,
             options=(),
@@ -171,6 +240,33 @@ class DataService:
             '/logcluster.v1.DataService/Fetch',
             logcluster_dot_v1_dot_data__pb2.FetchRequest.SerializeToString,
             logcluster_dot_v1_dot_data__pb2.FetchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchStream(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/logcluster.v1.DataService/FetchStream',
+            logcluster_dot_v1_dot_data__pb2.FetchStreamRequest.SerializeToString,
+            logcluster_dot_v1_dot_data__pb2.FetchStreamResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -35,9 +35,23 @@ class DataServiceStub:
     def __new__(cls, channel: _aio.Channel) -> DataServiceAsyncStub: ...
     Produce: _grpc.UnaryUnaryMultiCallable[_data_pb2.ProduceRequest, _data_pb2.ProduceResponse]
     """Appends record batches to partitions that this broker leads."""
+    ProduceStream: _grpc.StreamStreamMultiCallable[_data_pb2.ProduceStreamRequest, _data_pb2.ProduceStreamResponse]
+    """Pipelines produce requests. The broker starts them in the order in which they were sent, and
+    sends one response for each, in the same order. Read the responses while you send: the broker
+    stops reading when 32 requests or 4 MiB await their responses. An error of a partition does not
+    affect later requests. An error of a whole request ends the stream after the earlier responses.
+    If the stream breaks, the outcome of every request without a response is unknown.
+    """
     Fetch: _grpc.UnaryUnaryMultiCallable[_data_pb2.FetchRequest, _data_pb2.FetchResponse]
     """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
     response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
+    """
+    FetchStream: _grpc.UnaryStreamMultiCallable[_data_pb2.FetchStreamRequest, _data_pb2.FetchStreamResponse]
+    """Repeats a fetch, and advances each partition to its `next_offset`. An idle stream gets a
+    response without records every `max_wait_ms` (0 selects 5 s; from 100 ms to 60 s). A partition
+    is reported once and then dropped if it has an `error`, a `diverging_epoch` or a
+    `preferred_read_replica`. The stream ends when no partition is left. The broker enforces quotas
+    by pausing the stream. A new leader epoch or topic ID is an `error` of the partition.
     """
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_data_pb2.ListOffsetsRequest, _data_pb2.ListOffsetsResponse]
     """Returns the earliest offset, the latest offset, or the offset for a timestamp."""
@@ -55,9 +69,23 @@ class DataServiceAsyncStub(DataServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Produce: _aio.UnaryUnaryMultiCallable[_data_pb2.ProduceRequest, _data_pb2.ProduceResponse]  # type: ignore[assignment]
     """Appends record batches to partitions that this broker leads."""
+    ProduceStream: _aio.StreamStreamMultiCallable[_data_pb2.ProduceStreamRequest, _data_pb2.ProduceStreamResponse]  # type: ignore[assignment]
+    """Pipelines produce requests. The broker starts them in the order in which they were sent, and
+    sends one response for each, in the same order. Read the responses while you send: the broker
+    stops reading when 32 requests or 4 MiB await their responses. An error of a partition does not
+    affect later requests. An error of a whole request ends the stream after the earlier responses.
+    If the stream breaks, the outcome of every request without a response is unknown.
+    """
     Fetch: _aio.UnaryUnaryMultiCallable[_data_pb2.FetchRequest, _data_pb2.FetchResponse]  # type: ignore[assignment]
     """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
     response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
+    """
+    FetchStream: _aio.UnaryStreamMultiCallable[_data_pb2.FetchStreamRequest, _data_pb2.FetchStreamResponse]  # type: ignore[assignment]
+    """Repeats a fetch, and advances each partition to its `next_offset`. An idle stream gets a
+    response without records every `max_wait_ms` (0 selects 5 s; from 100 ms to 60 s). A partition
+    is reported once and then dropped if it has an `error`, a `diverging_epoch` or a
+    `preferred_read_replica`. The stream ends when no partition is left. The broker enforces quotas
+    by pausing the stream. A new leader epoch or topic ID is an `error` of the partition.
     """
     ListOffsets: _aio.UnaryUnaryMultiCallable[_data_pb2.ListOffsetsRequest, _data_pb2.ListOffsetsResponse]  # type: ignore[assignment]
     """Returns the earliest offset, the latest offset, or the offset for a timestamp."""
@@ -80,6 +108,19 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
         """Appends record batches to partitions that this broker leads."""
 
     @_abc_1.abstractmethod
+    def ProduceStream(
+        self,
+        request_iterator: _MaybeAsyncIterator[_data_pb2.ProduceStreamRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_data_pb2.ProduceStreamResponse], _abc.AsyncIterator[_data_pb2.ProduceStreamResponse]]:
+        """Pipelines produce requests. The broker starts them in the order in which they were sent, and
+        sends one response for each, in the same order. Read the responses while you send: the broker
+        stops reading when 32 requests or 4 MiB await their responses. An error of a partition does not
+        affect later requests. An error of a whole request ends the stream after the earlier responses.
+        If the stream breaks, the outcome of every request without a response is unknown.
+        """
+
+    @_abc_1.abstractmethod
     def Fetch(
         self,
         request: _data_pb2.FetchRequest,
@@ -87,6 +128,19 @@ class DataServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_data_pb2.FetchResponse, _abc.Awaitable[_data_pb2.FetchResponse]]:
         """Reads committed records, waiting up to `max_wait_ms` for `min_bytes` to be available. The
         response stays below gRPC's default limit of 4 MiB unless `max_bytes` is larger.
+        """
+
+    @_abc_1.abstractmethod
+    def FetchStream(
+        self,
+        request: _data_pb2.FetchStreamRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_data_pb2.FetchStreamResponse], _abc.AsyncIterator[_data_pb2.FetchStreamResponse]]:
+        """Repeats a fetch, and advances each partition to its `next_offset`. An idle stream gets a
+        response without records every `max_wait_ms` (0 selects 5 s; from 100 ms to 60 s). A partition
+        is reported once and then dropped if it has an `error`, a `diverging_epoch` or a
+        `preferred_read_replica`. The stream ends when no partition is left. The broker enforces quotas
+        by pausing the stream. A new leader epoch or topic ID is an `error` of the partition.
         """
 
     @_abc_1.abstractmethod

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1alogcluster/v1/record.proto\x12\rlogcluster.v1\"\xa4\x01\n\x06Record\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12&\n\x07headers\x18\x03 \x03(\x0b\x32\x15.logcluster.v1.Header\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x02\x88\x01\x01\x12\x0e\n\x06offset\x18\x05 \x01(\x03\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0f\n\r_timestamp_ms\"3\n\x06Header\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"4\n\nRecordList\x12&\n\x07records\x18\x01 \x03(\x0b\x32\x15.logcluster.v1.Recordb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1alogcluster/v1/record.proto\x12\rlogcluster.v1\"\xa4\x01\n\x06Record\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12&\n\x07headers\x18\x03 \x03(\x0b\x32\x15.logcluster.v1.Header\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x02\x88\x01\x01\x12\x0e\n\x06offset\x18\x05 \x01(\x03\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0f\n\r_timestamp_ms\"3\n\x06Header\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"g\n\nRecordList\x12&\n\x07records\x18\x01 \x03(\x0b\x32\x15.logcluster.v1.Record\x12\x31\n\x08producer\x18\x02 \x01(\x0b\x32\x1f.logcluster.v1.ProducerSequence\"V\n\x10ProducerSequence\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -26,5 +26,7 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_HEADER']._serialized_start=212
   _globals['_HEADER']._serialized_end=263
   _globals['_RECORDLIST']._serialized_start=265
-  _globals['_RECORDLIST']._serialized_end=317
+  _globals['_RECORDLIST']._serialized_end=368
+  _globals['_PRODUCERSEQUENCE']._serialized_start=370
+  _globals['_PRODUCERSEQUENCE']._serialized_end=456
 # @@protoc_insertion_point(module_scope)
