@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	pb "logcluster.example/client/logclusterv1"
+	pb "logcluster.example/clients/go/logclusterv1"
 )
 
 const recordCount = 10
