@@ -143,7 +143,7 @@ def missing_rights(events: Iterable[Event]) -> list[Event]:
     """The first refusal for want of a right that each client met, in whatever words; workloads have all they need."""
     found: dict[str, Event] = {}
     for event in events:
-        if event.error and "authoriz" in event.error.lower():
+        if event.error and any(word in event.error.lower() for word in ("authoriz", "access_refused")):
             found.setdefault(event.client, event)
     return list(found.values())
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,6 +34,10 @@ class Identity:
         """What commands of `logcluster` are told."""
         given = {TLS_CA_VARIABLE: self.ca_file, USER_VARIABLE: self.user, PASSWORD_VARIABLE: self.password_file}
         return {name: value for name, value in given.items() if value}
+
+    def tls_context(self) -> ssl.SSLContext | None:
+        """For other libraries' clients; None without TLS."""
+        return ssl.create_default_context(cafile=self.ca_file) if self.ca_file else None
 
     def password(self) -> str:
         """For clients that read no files."""

@@ -6,10 +6,14 @@ Each workload is a user of its name. One that is not here has no user, and its s
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from chaos.workloads.amqp import TOPIC_PREFIX as AMQP_TOPIC_PREFIX
 from chaos.workloads.flights import TRANSACTIONAL_ID
+from chaos.workloads.mqtt.devices import LOG_TOPIC as MQTT_LOG_TOPIC
+from chaos.workloads.mqtt.subscribe import FILTER, SHARE
 from chaos.workloads.recurring import TOPIC as TICKS
 from chaos.workloads.sqs.queues import TOPIC_PREFIX as SQS_TOPIC_PREFIX
 from chaos.workloads.worker import Options, TopicSpec
@@ -81,22 +85,39 @@ def _admin(options: Any) -> Iterable[Right]:
         yield Right(AclOperation[name], _TOPIC, f"{options.new_topic.name}.", is_prefix=True)
 
 
-def _sqs(*, topic: tuple[str, ...], group: tuple[str, ...] = ()) -> Callable[[Any], Iterable[Right]]:
-    """Rights on all queues of the SQS workloads, by the names of the operations."""
+def _prefixed(*prefixes: str, topic: tuple[str, ...], group: tuple[str, ...] = ()) -> Callable[[Any], Iterable[Right]]:
+    """Rights on all topics and groups with these prefixes, by the names of the operations."""
     needs = [(name, _TOPIC) for name in topic] + [(name, _GROUP) for name in group]
-    return lambda _options: [Right(AclOperation[name], kind, SQS_TOPIC_PREFIX, is_prefix=True) for name, kind in needs]
+    return lambda _options: [
+        Right(AclOperation[name], kind, prefix, is_prefix=True) for name, kind in needs for prefix in prefixes
+    ]
+
+
+_sqs = partial(_prefixed, SQS_TOPIC_PREFIX)
+_DECLARING: Final = ("CREATE", "READ", "WRITE")
+"""Every AMQP client declares and binds what it uses."""
+_CELERY: Final = (AMQP_TOPIC_PREFIX, "amqp.celery")
 
 
 NEEDED: Final[Mapping[str, Callable[[Any], Iterable[Right]]]] = MappingProxyType(
     {
         "admin": _admin,
+        "amqp-check": lambda _options: [],
+        "amqp-consume": _prefixed(AMQP_TOPIC_PREFIX, topic=_DECLARING, group=("READ",)),
+        "amqp-publish": _prefixed(AMQP_TOPIC_PREFIX, topic=_DECLARING),
         "append": _topics(_WRITE),
+        "celery-declare": _prefixed(*_CELERY, topic=_DECLARING),
+        "celery-send": _prefixed(*_CELERY, topic=_DECLARING),
+        "celery-work": _prefixed("amqp.", topic=_DECLARING, group=("READ",)),  # its reply queues have random names
         "drain": lambda _options: [Right(_READ, _TOPIC, ANY)],
         "flights": _flights,
         "foreign-append": _topics(_WRITE),
         "foreign-group": _member,
         "group": _member,
         "group-check": _group_check,
+        "mqtt-check": lambda _options: [Right(_READ, _TOPIC, MQTT_LOG_TOPIC)],
+        "mqtt-publish": lambda _options: [Right(_WRITE, ResourceType.MQTT_TOPIC, FILTER)],
+        "mqtt-subscribe": lambda _options: [Right(_READ, ResourceType.MQTT_TOPIC, FILTER), Right(_READ, _GROUP, SHARE)],
         "probe": _topics(_WRITE),
         "queue": _queue,
         "queue-check": _queue_check,

@@ -1,6 +1,6 @@
 """A Celery application that is configured for reliability, and its worker.
 
-    python -m chaos.foreign.celery_app NAME PARENT_PID QUEUE URL
+    python -m chaos.foreign.celery_app NAME PARENT_PID QUEUE URL CA_FILE USER PASSWORD_FILE
 
 The worker prints one JSON line for each task that it runs: the task's argument and its `redelivered` flag.
 """
@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import sys
 from typing import Any, Final
+from urllib.parse import quote
 
 from celery import Celery
 from kombu.entity import Exchange, Queue
@@ -19,13 +21,14 @@ from kombu.transport.native_delayed_delivery import (
     declare_native_delayed_delivery_exchanges_and_queues,
 )
 
+from chaos.identity import Identity
 from chaos.parents import die_with_parent
 
 TASK: Final = "report"
 CONFIRM_TIMEOUT_S: Final = 10
 
 
-def make_app(queue: str, url: str) -> Any:
+def make_app(queue: str, url: str, identity: Identity) -> Any:
     """An application with one quorum queue. Its topic exchange makes Celery delay tasks in the broker."""
     app = Celery("chaos", set_as_current=False)
     app.conf.update(
@@ -41,6 +44,10 @@ def make_app(queue: str, url: str) -> Any:
         worker_cancel_long_running_tasks_on_connection_loss=False,
         worker_prefetch_multiplier=20,
     )
+    if identity.ca_file:
+        app.conf.broker_use_ssl = {"ca_certs": identity.ca_file, "cert_reqs": ssl.CERT_REQUIRED}
+    if identity.user:
+        app.conf.update(broker_url=url.replace("://", f"://{identity.user}:{quote(identity.password(), safe='')}@"))
     app.task(_report, name=TASK, bind=True, shared=False)
     return app
 
@@ -60,7 +67,9 @@ def _report(task: Any, message: str) -> None:
 
 
 if __name__ == "__main__":
-    name, parent, queue_name, broker_url = sys.argv[1:]
+    name, parent, queue_name, broker_url, ca_file, user, password_file = sys.argv[1:]
     die_with_parent(int(parent))
     arguments = ["--quiet", "worker", "--pool=solo", "--loglevel=warning", f"--hostname={name}@chaos"]
-    make_app(queue_name, broker_url).worker_main(arguments)
+    make_app(queue_name, broker_url, Identity(ca_file=ca_file, user=user, password_file=password_file)).worker_main(
+        arguments
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -11,6 +12,8 @@ from paho.mqtt.enums import CallbackAPIVersion, MessageState
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
+
+from chaos.identity import NOBODY, Identity
 
 KEEP_ALIVE_S: Final = 10
 SESSION_EXPIRY_S: Final = 3_600
@@ -25,7 +28,9 @@ class PahoSession:
         on_connack: called with the reason code and whether the session was present.
     """
 
-    def __init__(self, client_id: str, version: int, on_connack: Callable[[ReasonCode, bool], None]) -> None:
+    def __init__(
+        self, client_id: str, version: int, on_connack: Callable[[ReasonCode, bool], None], identity: Identity = NOBODY
+    ) -> None:
         self._options: dict[str, Any] = {}
         if version == 5:
             self.paho = Client(CallbackAPIVersion.VERSION2, client_id, protocol=MQTTv5)
@@ -36,16 +41,26 @@ class PahoSession:
             self.paho = Client(CallbackAPIVersion.VERSION2, client_id, clean_session=False, protocol=MQTTv311)
         self.paho.max_inflight_messages = 0  # the caller has its own limit
         self.paho.connect_timeout = 1.0
+        if context := identity.tls_context():
+            self.paho.tls_set_context(context)
+        if identity.user:
+            self.paho.username_pw_set(identity.user, identity.password())
 
         def on_connect(_paho: Client, _data: object, flags: ConnectFlags, reason: ReasonCode, _rest: object) -> None:
             on_connack(reason, flags.session_present)
 
         loop = asyncio.get_running_loop()
         self.paho.on_connect = on_connect
-        self.paho.on_socket_open = lambda paho, _, sock: loop.add_reader(sock, paho.loop_read)
+        self.paho.on_socket_open = lambda _paho, _, sock: loop.add_reader(sock, self._read)
         self.paho.on_socket_close = lambda _paho, _, sock: _ignore(loop.remove_reader(sock))
         self.paho.on_socket_register_write = lambda paho, _, sock: loop.add_writer(sock, paho.loop_write)
         self.paho.on_socket_unregister_write = lambda _paho, _, sock: _ignore(loop.remove_writer(sock))
+
+    def _read(self) -> None:
+        self.paho.loop_read()
+        # Packets that are already decrypted do not make the socket readable again.
+        while isinstance(sock := self.paho.socket(), ssl.SSLSocket) and sock.pending():
+            self.paho.loop_read()
 
     def connect(self, host: str, port: int) -> None:
         """Drop the current connection without DISCONNECT, and send CONNECT on a new one. Raises `OSError`."""

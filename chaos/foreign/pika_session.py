@@ -9,6 +9,8 @@ from typing import Any, Final
 import pika
 from pika.adapters.asyncio_connection import AsyncioConnection
 
+from chaos.identity import Identity
+
 CALL_TIMEOUT_S: Final = 30.0
 PERSISTENT: Final = 2
 
@@ -16,13 +18,18 @@ PERSISTENT: Final = 2
 class PikaSession:
     """Connects to one broker. Calls raise `ConnectionError` once the connection or the channel has closed."""
 
-    def __init__(self, host: str, port: int) -> None:
+    def __init__(self, host: str, port: int, identity: Identity) -> None:
+        parameters = pika.ConnectionParameters(host, port, heartbeat=10)
+        if context := identity.tls_context():
+            parameters.ssl_options = pika.SSLOptions(context, host)
+        if identity.user:
+            parameters.credentials = pika.PlainCredentials(identity.user, identity.password())
         loop = asyncio.get_running_loop()
         self._opened: asyncio.Future[Any] = loop.create_future()
         self._closed: asyncio.Future[str] = loop.create_future()
         self.channel: Any = None
         self._connection = AsyncioConnection(
-            pika.ConnectionParameters(host, port, heartbeat=10),
+            parameters,
             on_open_callback=self._opened.set_result,
             on_open_error_callback=self._on_closed,
             on_close_callback=self._on_closed,

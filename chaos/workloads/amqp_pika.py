@@ -44,7 +44,7 @@ class PikaWorker(AmqpWorker, ABC):
         addresses = await self.addresses(client)
         while not self.is_over:
             host, port = self.rng.choice(addresses)
-            session, voice = PikaSession(host, port), self.voice()
+            session, voice = PikaSession(host, port, self.identity), self.voice()
             try:
                 await session.open()
                 await _declare(session)

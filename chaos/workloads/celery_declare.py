@@ -22,5 +22,5 @@ class CeleryDeclareWorker(AmqpWorker):
         from chaos.foreign.celery_app import declare, make_app
 
         addresses = await self.addresses(client)
-        await asyncio.to_thread(declare, make_app(TASK_QUEUE, url_of(addresses[0])))
+        await asyncio.to_thread(declare, make_app(TASK_QUEUE, url_of(addresses[0]), self.identity))
         self.is_complete = True

@@ -50,7 +50,7 @@ class CelerySendWorker(AmqpWorker):
 
         options = self._common
         assert isinstance(options, CelerySendOptions)
-        app = make_app(TASK_QUEUE, url_of(address))
+        app = make_app(TASK_QUEUE, url_of(address), self.identity)
         connection = app.connection_for_write(heartbeat=0)
         try:
             await asyncio.to_thread(connection.connect)

@@ -32,6 +32,7 @@ class CeleryWorkWorker(AmqpWorker):
 
     async def _supervise(self, url: str) -> None:
         command = ["-m", "chaos.foreign.celery_app", self.name, str(os.getpid()), TASK_QUEUE, url]
+        command += [self.identity.ca_file, self.identity.user, self.identity.password_file]
         process = await asyncio.create_subprocess_exec(sys.executable, *command, stdout=asyncio.subprocess.PIPE)
         assert process.stdout is not None
         voice = self.voice()

@@ -45,7 +45,7 @@ class Device(ABC):
         self.marks = worker.voice()
         """For events without an invocation, which the checker would pair with an open operation of `voice`."""
         self.client_id = f"{worker.life}-v{version}-{label}"
-        self._session = PahoSession(self.client_id, version, self._on_connack)
+        self._session = PahoSession(self.client_id, version, self._on_connack, worker.identity)
         self.paho = self._session.paho
         self._address = ""
 

@@ -38,7 +38,9 @@ class Publisher(Device):
         return self.worker.is_over and not self._in_flight
 
     def step(self) -> None:
-        due = 0 if self.worker.is_over else round(self.worker.pause_ms(self._options.rate * TICK_MS / 1_000))
+        # Random rounding keeps rates far below one message per tick.
+        share = self.worker.pause_ms(self._options.rate * TICK_MS / 1_000)
+        due = 0 if self.worker.is_over else int(share + self.worker.rng.random())
         topic = TOPIC_PREFIX + self.client_id
         for _ in range(min(due, self._options.unacknowledged_max - len(self._in_flight))):
             self._count += 1

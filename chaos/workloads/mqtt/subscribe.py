@@ -13,7 +13,8 @@ if TYPE_CHECKING:
     from paho.mqtt.reasoncodes import ReasonCode
 
 FILTER: Final = f"{TOPIC_PREFIX}#"
-SHARED_FILTER: Final = f"$share/workers/{FILTER}"
+SHARE: Final = "devices"
+SHARED_FILTER: Final = f"$share/{SHARE}/{FILTER}"
 
 
 class Subscriber(Device):
