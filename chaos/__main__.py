@@ -154,14 +154,19 @@ def matrix(
 
 @app.command()
 def soak(
-    hours: Annotated[float, typer.Option("--hours", min=0.01, help="Duration of the run.")] = 2.0,
+    hours: Annotated[float, typer.Option("--hours", min=0.02, help="Duration of the run.")] = 2.0,
     target: TargetName = "processes",
     seed: Seed = 1,
     out: Out = RESULTS,
+    secure: Annotated[bool, typer.Option(help="Use TLS and users.")] = True,
     as_json: AsJson = False,
 ) -> None:
-    """Kill a leader every 20 s for hours, with other faults in between."""
-    raise typer.Exit(_run_all([soak_scenario(hours, seed)], target, seed, out, as_json=as_json))
+    """Use all protocols for hours while leaders are killed and partitions move, and require flat memory."""
+    if target not in ("processes", "netns"):
+        raise typer.BadParameter("the soak measures local processes; use --target processes or netns")
+    raise typer.Exit(
+        _run_all([soak_scenario(hours, seed, secure=secure)], target, seed, out, as_json=as_json, secure=secure)
+    )
 
 
 @app.command()

@@ -247,6 +247,11 @@ class RunFiles:
         return self.directory / "states.jsonl"
 
     @property
+    def memory(self) -> Path:
+        """JSON lines, if the scenario bounds memory: {"t_ns", "broker", "pid", "resident_bytes"}."""
+        return self.directory / "memory.jsonl"
+
+    @property
     def nodes(self) -> Path:
         """Per broker: node.toml, node.log."""
         return self.directory / "nodes"

@@ -15,10 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 from chaos.full_disks import fill_disk
 from chaos.interfaces import CLIENTS, SLOW_TARGET_FACTOR, Target
 from chaos.object_store.run_store import RunStore, fail_store
+from chaos.operations.moves import move_partitions
 
 if TYPE_CHECKING:
     from chaos.operations.standby import Standby
     from chaos.processes import ClientProcesses
+    from logcluster.client.client import Client
 
 REPLACE_TIMEOUT_S: Final = 50.0
 
@@ -39,6 +41,7 @@ class ActiveFault:
     rng: random.Random
     standby: Standby | None = None
     store: RunStore | None = None
+    administrator: Client | None = None
     undo: list[Callable[[], Awaitable[None]]] = field(default_factory=list)
     """How to undo it, in this order."""
 
@@ -356,6 +359,7 @@ KINDS: Final[Mapping[str, Kind]] = {
         "the wall clock jumps", "clock-jump", _clock_jump, {"by_ms": 3_600_000, "back": True}, is_availability=False
     ),
     "bit-flip": Kind("one bit of a stored log is flipped while the broker is down", "bit-flip", _bit_flip),
+    "move": Kind("random partitions are moved off the broker", "resize", move_partitions, {"count": 3}),
     "client-kill": Kind(
         "client processes are killed", "client-kill", _client_kill, {"count": 1}, is_availability=False
     ),

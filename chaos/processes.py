@@ -20,6 +20,8 @@ ROOT: Final = Path(__file__).parent.parent
 STOP_TIMEOUT_S: Final = 25.0
 OUTSIDE: Final = frozenset({"probe", "drain", "stranger"})
 """Workloads whose processes measure, and are not struck by faults."""
+UNINTERRUPTED: Final = ("amqp-", "celery-", "mqtt-", "sqs-")
+"""Prefixes of workloads that are not struck either: their checks require each client to keep its state and its pace."""
 
 
 @dataclass(slots=True)
@@ -136,7 +138,10 @@ class ClientProcesses:
         return [
             client
             for _, client in sorted(self.clients.items())
-            if client.workload not in OUTSIDE and client.process is not None and client.process.returncode is None
+            if client.workload not in OUTSIDE
+            and not client.workload.startswith(UNINTERRUPTED)
+            and client.process is not None
+            and client.process.returncode is None
         ]
 
     async def kill(self, rng: random.Random, count: int) -> list[str]:

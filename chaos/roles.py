@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -36,6 +36,24 @@ class ClusterState:
     machines: Mapping[int, str] = field(default_factory=dict)
     catalog_id: int | None = None
     sessions_leaders: Sequence[int] = ()
+
+    def without(self, spared: Sequence[int]) -> ClusterState:
+        """The state in which these brokers have no role."""
+
+        def others(brokers: Sequence[int]) -> list[int]:
+            return [broker for broker in brokers if broker not in spared]
+
+        return replace(
+            self,
+            running=others(self.running),
+            leaders={name: broker for name, broker in self.leaders.items() if broker not in spared},
+            in_sync={name: others(brokers) for name, brokers in self.in_sync.items()},
+            controller_id=None if self.controller_id in spared else self.controller_id,
+            coordinators={name: broker for name, broker in self.coordinators.items() if broker not in spared},
+            outdated=others(self.outdated),
+            catalog_id=None if self.catalog_id in spared else self.catalog_id,
+            sessions_leaders=others(self.sessions_leaders),
+        )
 
 
 Bind = Callable[[ClusterState, random.Random], list[int]]

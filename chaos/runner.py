@@ -43,7 +43,7 @@ from chaos.report import write_report
 from chaos.roles import ROLES
 from chaos.scenario import Clients, Fault, Scenario
 from chaos.security import ROOT, STRANGER, TARGETS as SECURE_TARGETS, Security
-from chaos.watching import ClusterWatch
+from chaos.watching import ClusterWatch, record_memory
 from chaos.workloads import WORKLOADS
 from chaos.workloads.recording import HistoryWriter
 from logcluster import __version__
@@ -265,6 +265,7 @@ class Run:
     def _write_run(self) -> None:
         now_ns = time.monotonic_ns()
         self._began_ns = now_ns if self._source is None else self._source._began_ns
+        command = self.scenario.command or f"run {self.scenario.name}"
         facts = {
             "scenario": self.scenario.name,
             "description": self.scenario.description,
@@ -282,7 +283,7 @@ class Run:
             "expected_anomalies": self.scenario.expected_anomalies,
             "excused_topics": self._excused_topics(),
             "began": {"monotonic_ns": self._began_ns, "wall_ns": time.time_ns() - (now_ns - self._began_ns)},
-            "command": f"python -m chaos run {self.scenario.name} --target {self.target.name} --seed {self.seed}"
+            "command": f"python -m chaos {command} --target {self.target.name} --seed {self.seed}"
             + (" --secure" if self._security is not None else ""),
         }
         self.files.run.write_text(json.dumps(facts, indent=2) + "\n", encoding="utf-8")
@@ -309,7 +310,7 @@ class Run:
         scenario = self.scenario
         await clients.add("probe", "probe", {"topics": self._topics}, self.seed)
         if self._security is not None:
-            await clients.add(STRANGER, STRANGER, {"topics": self._topics}, self.seed)
+            await clients.add(STRANGER, STRANGER, {"topics": self._topics, **scenario.stranger_options}, self.seed)
         names: Counter[str] = Counter()
         for kind in scenario.clients:
             for _ in range(kind.count):
@@ -322,6 +323,8 @@ class Run:
         turns: defaultdict[int | str, asyncio.Lock] = defaultdict(asyncio.Lock)
         async with asyncio.TaskGroup() as strikes:  # whatever ends it, every fault is undone before it is left
             end_s = began_s + scenario.duration_s
+            if scenario.bounds.memory_growth_mib_max:
+                strikes.create_task(record_memory(self.target, self.files.memory, until_s=end_s))
             operating = strikes.create_task(self._operate(clients, end_s)) if scenario.operations else None
             for at_s, fault in scenario.strikes(self.seed):
                 await self._wait_until(began_s + at_s, clients, unless=operating)
@@ -386,12 +389,12 @@ class Run:
         if kind.capability in self._skipped:
             self._note(number, fault, "skipped", [], self._skipped[kind.capability])
             return ()
-        brokers = ROLES[fault.role](watch.state, rng)
+        brokers = ROLES[fault.role](watch.state.without(fault.spares), rng)
         if not brokers and fault.role != "clients":
             self._note(number, fault, "skipped", [], f"no broker currently has the role {fault.role}")
             return ()
         options = {**kind.options, **fault.options}
-        active = ActiveFault(self.target, clients, brokers, options, rng, self._standby, self._store)
+        active = ActiveFault(self.target, clients, brokers, options, rng, self._standby, self._store, self._client)
         began_s = time.monotonic()
         self._note(number, fault, "begin", brokers, "")
         try:

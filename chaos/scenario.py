@@ -78,6 +78,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         role: whom it strikes, a key of `ROLES`; bound at the moment it strikes.
         lasts_s: until it is undone; a killed broker is started again then.
         jitter_s: each time is moved by up to so much, drawn from the run's seed.
+        spares: brokers that it never strikes.
         options: the kind's, see `KINDS`.
     """
 
@@ -88,6 +89,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     until_s: float = 0.0
     lasts_s: float = 2.0
     jitter_s: float = 0.0
+    spares: list[int] = []
     options: dict[str, Any] = {}
 
 
@@ -138,12 +140,16 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         gap_s_max: how long writes to a partition may stop, p99 over the faults that stopped them.
         gap_s_max_of: the same for some kinds of faults, by kind.
         availability_percent_min: seconds in which every probe of a partition was acknowledged in time.
+        faults_min: how many faults of a kind must have been injected.
+        memory_growth_mib_max: how much the brokers' memory may grow; see `chaos.report.memory`.
     """
 
     gap_s_max: float = 0.0
     gap_s_max_of: dict[str, float] = {}
     availability_percent_min: float = 0.0
     acked_records_min: int = 1
+    faults_min: dict[str, int] = {}
+    memory_growth_mib_max: int = 0
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -167,6 +173,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         restored_brokers: the size of the cluster into which a backup is restored.
         standby_brokers: the size of a standby, which is promoted by force at the end of the load; 0 for none.
         drain_s_max: the time limit for the final read of all partitions.
+        stranger_options: for the unauthorized client of a run with users.
+        command: the arguments of `python -m chaos` that run it, if they are not `run NAME`.
     """
 
     name: str
@@ -195,6 +203,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     settle_s_max: float = 60.0
     drain_s_max: float = 60.0
     tags: list[str] = []
+    stranger_options: dict[str, Any] = {}
+    command: str = ""
 
     @property
     def added_brokers(self) -> int:

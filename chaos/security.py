@@ -19,9 +19,11 @@ from typing import Final
 import msgspec
 
 from chaos import network, node_links
+from chaos.foreign.clients import IN_PYTHON
 from chaos.identity import Identity
 from chaos.interfaces import FaultFailed
 from chaos.rights import NEEDED, rules_for
+from chaos.scenario import Scenario
 from chaos.workloads import WORKLOADS
 from chaos.workloads.sqs.queues import SqsWorker
 from logcluster.client.client import Client, connect
@@ -41,6 +43,16 @@ DEPLOYMENT_VARIABLES: Final = {
     "password_file": "LOGCLUSTER_CHAOS_PASSWORD_FILE",
 }
 """Not the variables of the command line, which would also authenticate the clients that must stay anonymous."""
+
+
+def supports_security(scenario: Scenario) -> bool:
+    """Whether all of a scenario's clusters, clients and faults work with TLS and users."""
+    everyone = [*scenario.preparations, *scenario.clients, *scenario.proofs]
+    return (
+        not (scenario.release or scenario.standby_brokers)
+        and all(one.workload in NEEDED and one.options.get("client", IN_PYTHON[0]) in IN_PYTHON for one in everyone)
+        and all(fault.kind != "fill-disk" for fault in scenario.faults)  # `chaos.filler` does not log in
+    )
 
 
 def deployed_super_user() -> Identity:

@@ -6,12 +6,16 @@ import asyncio
 import json
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
+
+import psutil
 
 from chaos.full_disks import TOPIC_PREFIX
 from chaos.interfaces import Target
 from chaos.roles import ClusterState
+from chaos.targets.processes import ProcessTarget
 from chaos.workloads.amqp import TOPIC_PREFIX as AMQP_TOPIC_PREFIX
 from chaos.workloads.mqtt.devices import LOG_TOPIC as MQTT_TOPIC
 from chaos.workloads.sqs.queues import TOPIC_PREFIX as SQS_TOPIC_PREFIX
@@ -22,6 +26,23 @@ from logcluster.wire.gen.logcluster.v1 import groups_pb2
 
 INTERVAL_S: Final = 0.25
 TIMEOUT_MS: Final = 1_500
+MEMORY_INTERVAL_S: Final = 1.0
+
+
+async def record_memory(target: Target, path: Path, *, until_s: float) -> None:
+    """Sample the brokers' memory into `RunFiles.memory`. Only local processes can be measured."""
+    if not isinstance(target, ProcessTarget):
+        return
+    with path.open("a", encoding="utf-8", buffering=1) as file:
+        while time.monotonic() < until_s:
+            for broker in target.broker_ids:
+                if (pid := target.pid(broker)) is not None:
+                    with suppress(psutil.NoSuchProcess):
+                        usage = psutil.Process(pid).memory_info()
+                        size = usage.rss - usage.shared  # evicted pages of libraries would hide a leak
+                        line = {"t_ns": time.monotonic_ns(), "broker": broker, "pid": pid, "resident_bytes": size}
+                        file.write(json.dumps(line) + "\n")
+            await asyncio.sleep(MEMORY_INTERVAL_S)
 
 
 class ClusterWatch:

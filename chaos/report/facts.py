@@ -77,6 +77,10 @@ def headline(facts: Mapping[str, Any]) -> dict[str, int | str | None]:
         "availability": percent(facts["availability"]["worst"]),
         "longest_gap_ms": facts["longest_gap_ms"],
     }
+    if memory := facts.get("memory"):
+        told["kills"] = facts["faults"]["done"].get("kill", 0)
+        told["moves"] = facts["faults"]["done"].get("move", 0)
+        told["memory_growth_mib"] = max(trend["late_mib"] - trend["early_mib"] for trend in memory)
     for line in facts["gaps_by_kind"]:
         if line["gaps"]:
             told[f"gap_p99_ms_{line['kind'].replace(' + ', '_')}"] = line["worst_p99_ms"]

@@ -15,6 +15,7 @@ from typing import Any
 from chaos.interfaces import RunFiles
 from chaos.report.cluster import Fault, PartitionStates, pair_faults
 from chaos.report.gaps import GapBounds
+from chaos.report.memory import Trend, memory_trends
 from logcluster.check.history import Event, HistoryFormatError, decode_event
 
 
@@ -29,11 +30,13 @@ class Bounds:
     gaps: GapBounds = field(default_factory=GapBounds)
     availability_min: float | None = None
     acked_records_min: int = 1
+    faults_min: Mapping[str, int] = field(default_factory=dict)
+    memory_growth_mib_max: int = 0
 
     @classmethod
     def parse(cls, raw: Mapping[str, Any]) -> Bounds:
         """From `gap_s_max`, `gap_s_max_of` (kind of fault -> seconds), `availability_percent_min`,
-        `acked_records_min`; 0 stands for no bound.
+        `acked_records_min`, `faults_min` and `memory_growth_mib_max`; 0 stands for no bound.
         """
         gap_ms = _milliseconds(raw.get("gap_s_max"))
         of_kind = {str(kind): _milliseconds(bound) for kind, bound in _mapping(raw.get("gap_s_max_of")).items()}
@@ -43,6 +46,8 @@ class Bounds:
             GapBounds(gap_ms, {kind: bound for kind, bound in of_kind.items() if bound is not None}),
             round(percent / 100, 9) if isinstance(percent, int | float) and percent > 0 else None,
             1 if acked is None else acked,
+            {kind: _integer(count) or 0 for kind, count in _mapping(raw.get("faults_min")).items()},
+            _integer(raw.get("memory_growth_mib_max")) or 0,
         )
 
 
@@ -87,6 +92,7 @@ class Record:
     states: PartitionStates = field(default_factory=PartitionStates)
     problems: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    memory: list[Trend] = field(default_factory=list)
 
 
 def read_record(files: RunFiles) -> Record:
@@ -96,6 +102,8 @@ def read_record(files: RunFiles) -> Record:
     record.faults = pair_faults(_objects(files.faults, record))
     for line in _objects(files.states, record):
         record.states.add(line)
+    if files.memory.is_file():
+        record.memory = memory_trends(_objects(files.memory, record))
     return record
 
 

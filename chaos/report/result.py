@@ -19,6 +19,7 @@ result.json (format 1; keys are only ever added):
     gaps         [{partition, begin_ms, length_ms, is_open, kind, faults}]; begin_ms since the run began
     gaps_by_kind [{kind, faults, stopping, gaps, p50_ms, p99_ms, max_ms, worst_p50_ms, worst_p99_ms, bound_ms, is_met}]
     longest_gap_ms, leader_changes, controller_changes, is_drained, plots
+    memory       [{subject, is_one_process, early_mib, late_mib}]; see `chaos.report.memory`
     queues       {group: {jobs, deliveries, accepted, rejected, failed, given_up}}: how many jobs had which end
     messages     {queue: {confirmed, resent, received, deliveries, redelivered}}: of AMQP or SQS; for MQTT,
                  by reader and without `resent`
@@ -37,7 +38,7 @@ from typing import Any, Literal
 from chaos.interfaces import RunFiles
 from chaos.report.analysis import Figures, analyse
 from chaos.report.excerpts import find_logs, make_excerpts
-from chaos.report.facts import anomaly_facts, facts_of, headline
+from chaos.report.facts import anomaly_facts, done_by_kind, facts_of, headline
 from chaos.report.operations import collect_operations
 from chaos.report.page import PageParts, render_page
 from chaos.report.plots import draw_plots
@@ -131,6 +132,7 @@ def write_report(
         "anomaly_counts": counts,
         "tolerated_counts": _counts(found, tolerated),
         "plots": plots,
+        "memory": [dataclasses.asdict(trend) for trend in record.memory],
         "queues": queues,
         "messages": messages,
     }
@@ -151,8 +153,8 @@ def judge(record: Record, figures: Figures, counts: Mapping[str, int]) -> tuple[
             f"the disabled safeguard caused none of the expected anomalies ({', '.join(sorted(expected))})",
             *named,
         ]
-    doubts = list(_doubts(record, figures))
-    missed = list(_missed_bounds(record.run.bounds, figures))
+    doubts = [*_doubts(record, figures), *_missing_evidence(record)]
+    missed = [*_missed_bounds(record.run.bounds, figures), *_memory_growth(record)]
     verdict: Verdict = "anomalies" if counts else "invalid" if doubts else "bounds" if missed else "passed"
     return verdict, [*named, *doubts, *missed]
 
@@ -174,6 +176,22 @@ def _doubts(record: Record, figures: Figures) -> Iterator[str]:
         yield "the final read is missing, so lost writes cannot be detected"
     if record.run.bounds.availability_min is not None and not figures.availabilities:
         yield "the scenario has an availability bound, but no probe ran"
+
+
+def _missing_evidence(record: Record) -> Iterator[str]:
+    bounds, done = record.run.bounds, done_by_kind(record.faults)
+    for kind, count_min in bounds.faults_min.items():
+        if done.get(kind, 0) < count_min:
+            yield f"{plural(done.get(kind, 0), 'fault')} of the kind {kind}, but a valid run needs at least {count_min}"
+    if bounds.memory_growth_mib_max and not any(trend.is_one_process for trend in record.memory):
+        yield "the scenario has a memory bound, but no broker process was measured for long enough"
+
+
+def _memory_growth(record: Record) -> Iterator[str]:
+    limit = record.run.bounds.memory_growth_mib_max
+    for trend in record.memory:
+        if limit and trend.late_mib - trend.early_mib > limit:
+            yield f"the memory of {trend.subject} grew from {trend.early_mib} to {trend.late_mib} MiB (bound: +{limit})"
 
 
 def _missed_bounds(bounds: Bounds, figures: Figures) -> Iterator[str]:
@@ -199,7 +217,14 @@ def _missed_bounds(bounds: Bounds, figures: Figures) -> Iterator[str]:
 def _bounds_of(given: object) -> Bounds:
     if isinstance(given, Mapping):
         return Bounds.parse(given)
-    names = ("gap_s_max", "gap_s_max_of", "availability_percent_min", "acked_records_min")
+    names = (
+        "gap_s_max",
+        "gap_s_max_of",
+        "availability_percent_min",
+        "acked_records_min",
+        "faults_min",
+        "memory_growth_mib_max",
+    )
     return Bounds.parse({name: getattr(given, name, None) for name in names})
 
 

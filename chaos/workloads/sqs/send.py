@@ -24,7 +24,7 @@ DELAYS_S: Final = (0, 0, 0, 1, 3, 8)
 FIFO_SLOWDOWN: Final = 3
 """A held or abandoned message stops its whole group, so a faster sender would leave a long backlog."""
 REPEAT_PROBABILITY: Final = 0.2
-REPEATED_BATCHES_MAX: Final = 30
+REPEAT_AGE_MS_MAX: Final = 30_000
 """How far back a repeat reaches: across a failover, but far less than the five minutes of de-duplication."""
 
 
@@ -46,14 +46,15 @@ class SqsSendWorker(SqsWorker):
     async def _send_all(self, queue: str, group: str) -> None:
         assert isinstance(self._common, SqsSendOptions)
         voice, rng, first = self.voice(), self.rng, 1
-        recent: list[list[Message]] = []
+        recent: list[tuple[float, list[Message]]] = []
         while not self.is_over:
             batch = [Message(queue, group, first + index) for index in range(rng.randint(1, 10))]
             first += len(batch)
+            recent.append((self.clock.monotonic_ms(), batch))
             await self._send(voice, batch, 0 if queue == FIFO else rng.choice(DELAYS_S))
-            recent = [batch, *recent[: REPEATED_BATCHES_MAX - 1]]
-            if queue == FIFO and rng.random() < REPEAT_PROBABILITY:
-                await self._send(voice, rng.choice(recent), 0)
+            recent = [entry for entry in recent if self.clock.monotonic_ms() - entry[0] < REPEAT_AGE_MS_MAX]
+            if queue == FIFO and recent and rng.random() < REPEAT_PROBABILITY:
+                await self._send(voice, rng.choice(recent)[1], 0)
             await self.rest(self.pause_ms(self._common.pause_ms) * (FIFO_SLOWDOWN if queue == FIFO else 1))
 
     async def _send(self, voice: Voice, batch: list[Message], delay_s: int) -> None:

@@ -92,7 +92,8 @@ def test_there_are_many_and_all_make_sense() -> None:
 
 
 def test_every_kind_and_every_role_is_used_by_some_scenario() -> None:
-    assert {fault.kind for scenario in EVERY.values() for fault in scenario.faults} == KINDS.keys()
+    scenarios = [*EVERY.values(), soak_scenario(2.0, 7)]
+    assert {fault.kind for scenario in scenarios for fault in scenario.faults} == KINDS.keys()
     assert {KINDS[kind].capability for kind in KINDS} <= set(CAPABILITIES)
 
 
@@ -120,8 +121,9 @@ def test_a_soak_kills_a_leader_every_twenty_seconds() -> None:
 
 
 def test_a_soak_does_one_thing_at_a_time() -> None:
-    """So that a gap has one cause, and the bound on kills is about kills."""
-    moments = sorted((at_s, at_s + fault.lasts_s) for at_s, fault in soak_scenario(2.0, 7).strikes(7))
+    """So that a gap has one cause, and the bound on kills is about kills. Only moves are meant to meet a kill."""
+    strikes = soak_scenario(2.0, 7).strikes(7)
+    moments = sorted((at_s, at_s + fault.lasts_s) for at_s, fault in strikes if fault.kind != "move")
     assert all(end_s + 2.0 < next_s for (_, end_s), (next_s, _) in itertools.pairwise(moments))
     assert soak_scenario(2.0, 7).bounds.gap_s_max_of["kill"] == 2.0
 
