@@ -1,0 +1,137 @@
+"""`scripts/test --full` with small plans in a repository of its own. The runner needs a process to itself."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import psutil
+import pytest
+
+from evidence.ledger import LEDGER, Ledger, identify
+
+ROOT = Path(__file__).resolve().parents[3]
+PROGRAM = """
+import pathlib, sys
+from evidence import command, execution, readers
+from evidence.part import Coverage, Part, Step
+execution.POLL_S = 0.01
+def part(name, script="true", **options):
+    return Part(name, [Step(["sh", "-c", f"echo {name} >> build/ran; {script}"], 3, "a tool")], **options)
+sys.exit(command.main(pathlib.Path.cwd(), lambda root, code: [%s]))
+"""
+COMMIT = "git add -A && git -c user.name=test -c user.email=test@example.org -c commit.gpgsign=false commit -qm change"
+
+
+def shell(root: Path, script: str) -> None:
+    subprocess.run(["sh", "-ec", script], cwd=root, check=True)
+
+
+def start(root: Path, plan: str, *words: str) -> subprocess.Popen[str]:
+    command, environment = [sys.executable, "-c", PROGRAM % plan, *words], {**os.environ, "PYTHONPATH": str(ROOT)}
+    return subprocess.Popen(
+        command, cwd=root, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    )
+
+
+def run(root: Path, plan: str, *words: str, status: int) -> str:
+    with start(root, plan, *words) as process:
+        output = process.communicate()[0]
+    assert process.returncode == status, output
+    return output
+
+
+def ran(root: Path) -> str:
+    return "".join((root / "build/ran").read_text().split())
+
+
+def states(root: Path, names: str) -> list[str]:
+    return list(map(Ledger(root, identify(root)).state, names))
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    shell(tmp_path, f"git init -q one; cd one; mkdir evidence; touch evidence/a.py; echo build > .gitignore; {COMMIT}")
+    return tmp_path / "one"
+
+
+def test_a_clone_continues_until_the_code_changes(root: Path) -> None:
+    plan, clone = "part('a', read=readers.counted('seeds', 1200)), part('b')", root.parent / "two"
+    run(root, plan, "a", status=3)
+    first = identify(root).commit
+    shell(root, f"echo prose > README.md; {COMMIT}; git clone -q . ../two")
+    run(clone, plan, status=0)
+    assert ran(clone) == "b"
+    table = run(clone, plan, "--table", status=0)
+    assert first in table and "| `a` | 1 passed | 1,200 seeds |" in table
+    shell(clone, f"echo code > evidence/a.py; {COMMIT}")
+    assert states(clone, "ab") == ["pending", "pending"]
+
+
+def test_it_continues_after_a_failure_and_never_forgets_it(root: Path) -> None:
+    plan = "part('a', 'echo why; test -e build/luck'), part('b', read=readers.pytest_results), part('c')"
+    run(root, plan, status=1)
+    assert states(root, "abc") == ["failed", "failed", "passed"]
+    assert (root / "build/evidence/a.log").read_text().endswith("why\n")
+    assert "/" not in (root / LEDGER).read_text()
+    run(root, "part('a')", status=1)
+    assert ran(root) == "abc"
+    assert "1 flaky" in run(root, "part('a')", "--retry", status=1)
+
+
+def test_what_did_not_run_has_not_passed(root: Path) -> None:
+    plan = """part('a', 'exit 3'), part('b', missing=lambda: ['go']), part('c', minutes=999),
+        part('d', read=lambda *_: Coverage(omitted=['test_x']))"""
+    run(root, plan, "--minutes", "99", status=3)
+    assert states(root, "abcd") == ["skipped", "skipped", "pending", "partial"]
+    run(root, "*map(part, 'abcd')", status=3)
+    assert states(root, "abcd") == ["passed", "passed", "passed", "partial"]
+
+
+def test_too_few_crash_cases_are_incomplete(root: Path) -> None:
+    run(root, "part('crash-points/01', read=readers.counted('cases', 49_999))", status=3)
+
+
+@pytest.mark.parametrize("change", ["echo x > evidence/a.py", "touch new.py"])
+def test_uncommitted_code_is_refused(root: Path, change: str) -> None:
+    shell(root, change)
+    assert change.rsplit(maxsplit=1)[-1] in run(root, "part('a')", status=2)
+    assert not (root / "build/ran").exists()
+
+
+@pytest.mark.parametrize("change", ["touch new.py", f"touch new.py; {COMMIT}"])
+def test_a_change_during_a_part_discards_its_result(root: Path, change: str) -> None:
+    run(root, f"part('a', {change!r})", status=2)
+    assert not (root / LEDGER).exists()
+
+
+def test_only_single_core_parts_run_together(root: Path) -> None:
+    plan = f"""part('a', 'until grep -q b build/ran; do sleep 0.01; done; sleep 0.2', is_single_core=True, minutes=0.2),
+        part('b', is_single_core=True), part('c', 'test $(wc -l < {LEDGER}) = 2')"""
+    run(root, plan, status=0)
+
+
+def test_a_part_that_hangs_fails(root: Path) -> None:
+    assert "timed out" in run(root, "part('a', 'exec sleep 300', minutes=0.0005)", status=1)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupt_leaves_no_process_and_no_result(root: Path, number: int) -> None:
+    script = "(setsid sleep 300 & echo $! $$ > build/new); mv build/new build/pids; exec sleep 300"
+    with start(root, f"part('a', {script!r}), part('b')") as process:
+        try:
+            while not (root / "build/pids").exists():
+                assert process.poll() is None
+                time.sleep(0.01)
+            assert "already running" in run(root, "part('b')", status=2)
+        finally:
+            process.send_signal(number)
+            process.communicate()
+    assert process.returncode == 128 + number
+    assert not any(psutil.pid_exists(int(pid)) for pid in (root / "build/pids").read_text().split())
+    assert states(root, "ab") == ["pending", "pending"]
