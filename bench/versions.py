@@ -41,6 +41,7 @@ WORKS = {
     "single": "1 KiB batches, sequential",
     "send": "await send(), 1 KiB, sequential",
     "produce": "producer, 100 B records",
+    "large": "producer, 1 KiB records",
     "consume": "consumer, 100 B records",
 }
 SLICES = [
@@ -53,6 +54,8 @@ SLICES = [
     ("own", "send", "async"),
     ("own", "send", "sync"),
     ("own", "produce", "async"),
+    ("own", "large", "async"),
+    ("own", "large", "sync"),
     ("own", "consume", "async"),
 ]
 FIGURES = {

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import platform
 import statistics
 import sys
@@ -65,6 +66,7 @@ class Load:
         self._producer = producer
         self._topics: set[tuple[str, str]] = set()
         self._values = trimmed(sample_values(VALUE_BYTES), VALUE_BYTES)
+        self._large_values = [os.urandom(BATCH_VALUE_BYTES) for _ in range(2_000)]
         value = trimmed(sample_values(BATCH_VALUE_BYTES), BATCH_VALUE_BYTES)[0]
         self._batch = build_batch([(int(time.time() * 1000), None, value, ())])
 
@@ -125,8 +127,15 @@ class Load:
 
     async def produce(self, flush_mode: str, seconds: float) -> tuple[int, list[float]]:
         """Records of 100 B, as many as the producer takes."""
-        topic = await self._topic("produce", flush_mode, PARTITIONS)
-        chunk = [self._values[number % len(self._values)] for number in range(CHUNK_RECORDS)]
+        return await self._produce("produce", self._values, flush_mode, seconds)
+
+    async def large(self, flush_mode: str, seconds: float) -> tuple[int, list[float]]:
+        """Random records of 1 KiB, which do not compress, as many as the producer takes."""
+        return await self._produce("large", self._large_values, flush_mode, seconds)
+
+    async def _produce(self, name: str, values: list[bytes], flush_mode: str, seconds: float) -> tuple[int, list[float]]:
+        topic = await self._topic(name, flush_mode, PARTITIONS)
+        chunk = [values[number % len(values)] for number in range(CHUNK_RECORDS)]
         count, end = 0, time.perf_counter() + seconds
         while time.perf_counter() < end:
             await self._producer.send_many(topic, chunk)
