@@ -21,6 +21,7 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.ticks import wait_for_tick
 
 log = get_logger("health")
 
@@ -223,7 +224,7 @@ class HealthWatch:
     async def _run(self) -> None:
         while True:
             await self._tick()
-            await self._clock.sleep_ms(TICK_MS)
+            await wait_for_tick(self._clock, TICK_MS)
 
     async def _tick(self) -> None:
         standstill_ms = self.standstill_ms()

@@ -17,6 +17,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_work import LoopWork, watched_work
 from logcluster.runtime.stall_detector import LONG_WORK_S, StallDetector
+from logcluster.runtime.ticks import next_tick, wait_for_tick
 
 INTERVAL_MS: Final = 100
 BOUNDS_SECONDS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
@@ -52,8 +53,9 @@ class EventLoopWatch:
     async def _measure(self, work: LoopWork | None, watch: StallDetector | None) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            due = loop.time() + INTERVAL_MS / 1000
-            await self._clock.sleep_ms(INTERVAL_MS)
+            if watch is not None:
+                watch.expect_turn(next_tick(loop, INTERVAL_MS / 1000) - loop.time())
+            due = await wait_for_tick(self._clock, INTERVAL_MS)
             self.lags.observe(max(0.0, loop.time() - due))
             if work is not None and watch is not None:
                 duration_s, work.longest_work_s = work.longest_work_s, 0.0

@@ -45,8 +45,8 @@ from logcluster.runtime.build import running_build
 from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
 from logcluster.runtime.entropy import Entropy, SystemEntropy
+from logcluster.runtime.event_loop import loop_kind
 from logcluster.runtime.interpreter import running_interpreter
-from logcluster.runtime.loop_work import loop_kind
 from logcluster.runtime.processor import Processor, SystemProcessor
 from logcluster.storage.filesystem import Filesystem
 from logcluster.storage.kv_store import KeyValueStore, RocksKeyValueStore

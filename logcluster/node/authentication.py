@@ -18,6 +18,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.ticks import wait_for_tick
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2_grpc
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class NodeAuthentication:
 
     async def _watch(self) -> None:
         while True:
-            await self._clock.sleep_ms(LOOK_INTERVAL_MS)
+            await wait_for_tick(self._clock, LOOK_INTERVAL_MS)
             self.authenticator.look()
 
     async def __aenter__(self) -> Self:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import selectors
+import sys
 from math import inf
 from typing import Final
 
@@ -61,6 +62,12 @@ class WatchedEventLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self.selector = PatientSelector()
         super().__init__(self.selector)
+
+
+def loop_kind(loop: asyncio.AbstractEventLoop) -> str:
+    """Return "uvloop" or "asyncio", without importing uvloop."""
+    uvloop = sys.modules.get("uvloop")
+    return "uvloop" if uvloop is not None and isinstance(loop, uvloop.Loop) else "asyncio"
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:

@@ -8,13 +8,13 @@ often under low load.
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
 
 from logcluster.runtime.clock import monotonic_s, thread_time_ns
-from logcluster.runtime.event_loop import WatchedEventLoop
+from logcluster.runtime.event_loop import WatchedEventLoop, loop_kind
+from logcluster.runtime.ticks import next_tick
 
 BUSY_TICK_S: Final = 0.01
 IDLE_TICK_S: Final = 0.05
@@ -50,7 +50,8 @@ class LoopTicks:
         self.longest_work_s = 0.0
         self._wait(IDLE_TICK_S)
 
-    def _wait(self, delay_s: float) -> None:
+    def _wait(self, interval_s: float) -> None:
+        delay_s = next_tick(self._loop, interval_s) - self._loop.time()
         self._started_s, self._started_ns = self._now_s(), self._used_ns()
         # Nothing holds the loop before the tick is late.
         self.working_since_s = self._started_s + delay_s
@@ -70,12 +71,6 @@ class LoopTicks:
     def close(self) -> None:
         """Tick no more."""
         self._timer.cancel()
-
-
-def loop_kind(loop: asyncio.AbstractEventLoop) -> str:
-    """Whose it is: uvloop or asyncio; does not load uvloop."""
-    uvloop = sys.modules.get("uvloop")
-    return "uvloop" if uvloop is not None and isinstance(loop, uvloop.Loop) else "asyncio"
 
 
 @contextmanager

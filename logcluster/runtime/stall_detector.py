@@ -1,7 +1,7 @@
 """Identifies the function that blocks an event loop.
 
 A blocked loop delays heartbeats, votes and all clients, and the cause cannot be determined afterwards. A thread
-therefore checks the loop periodically and samples its stack while it is blocked.
+therefore checks the loop whenever a periodic timer is late, and samples its stack while it is blocked.
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ import threading
 from types import FrameType
 from typing import Final, NamedTuple
 
+from logcluster.runtime.alarm import Alarm
 from logcluster.runtime.clock import monotonic_s
 from logcluster.runtime.loop_work import LoopWork
 
 LONG_WORK_S: Final = 0.05
-_CHECK_INTERVAL_S: Final = 0.05
+_CHECK_INTERVAL_S: Final = 0.025
+_LATENESS_S: Final = 0.005
 _PACKAGE: Final = "logcluster."
 _FRAMEWORK_PACKAGES: Final = ("logcluster.runtime.", "logcluster.rpc.")
 """Packages that only run work for other packages."""
@@ -37,9 +39,14 @@ class StallDetector:
         self._loop_work = loop_work
         self._thread_id = threading.get_ident()
         self._found: Stall | None = None
-        self._end = threading.Event()
+        self._is_closed = False
+        self._alarm = Alarm(_CHECK_INTERVAL_S)
         self._thread = threading.Thread(target=self._run, name="long-work", daemon=True)
         self._thread.start()
+
+    def expect_turn(self, delay_s: float) -> None:
+        """The loop will call this again after the delay. The thread sleeps unless that call is late."""
+        self._alarm.postpone(delay_s + _LATENESS_S)
 
     def take(self) -> Stall | None:
         """The latest stall detected since the last call, if any."""
@@ -48,11 +55,14 @@ class StallDetector:
 
     def close(self) -> None:
         """Stop monitoring."""
-        self._end.set()
+        self._is_closed = True
+        self._alarm.postpone(0)
         self._thread.join()
+        self._alarm.close()
 
     def _run(self) -> None:
-        while not self._end.wait(_CHECK_INTERVAL_S):
+        while not self._is_closed:
+            self._alarm.wait()
             if monotonic_s() - self._loop_work.working_since_s > LONG_WORK_S:
                 self._found = self._sample() or self._found
 

@@ -62,11 +62,13 @@ from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.process import objects_replaced
 from logcluster.runtime.scope import FaultHandler, TaskScope
+from logcluster.runtime.ticks import wait_for_tick
 from logcluster.wire.records import encode_batch
 
 log = get_logger("controller")
 
 TICK_INTERVAL_MS: Final = 50
+FOLLOWER_TICK_INTERVAL_MS: Final = 100
 STEPS_UNCOMMITTED_MAX: Final = 8
 """Of one large change, so that it does not fill the quorum's memory."""
 
@@ -563,7 +565,7 @@ class ControllerDriver:
 
     async def _tick(self) -> None:
         while True:
-            await self._clock.sleep_ms(TICK_INTERVAL_MS)
+            await wait_for_tick(self._clock, TICK_INTERVAL_MS if self._quorum.is_leader else FOLLOWER_TICK_INTERVAL_MS)
             if self._active is not None and not self._quorum.is_leader:
                 # A quorum driver that stopped on a fault says nothing.
                 self._deactivate()

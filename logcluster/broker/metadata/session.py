@@ -38,6 +38,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.ticks import next_tick
 from logcluster.wire.external_addresses import external_to_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
 from logcluster.wire.status import error_from_rpc
@@ -409,7 +410,9 @@ class BrokerLifecycle:
                 external=external_to_pb(self._identity.external) if self._identity.external.host else None,
             )
             try:
-                async with asyncio.timeout(self._heartbeat_interval_ms / 1000):
+                async with asyncio.timeout_at(
+                    next_tick(asyncio.get_running_loop(), self._heartbeat_interval_ms / 1000)
+                ):
                     await self._heartbeat_now.wait()
             except TimeoutError:
                 continue

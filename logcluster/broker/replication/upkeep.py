@@ -29,6 +29,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
+from logcluster.runtime.ticks import wait_for_tick
 from logcluster.storage.log_flush import SYNCER
 from logcluster.storage.log_manager import LogManager
 
@@ -125,7 +126,7 @@ class ReplicaUpkeep:
         last_checkpoint_ms = last_retention_ms = start_ms
         next_queues_ms = start_ms + QUEUES_CHECK_MS
         while True:
-            await clock.sleep_ms(TURN_MS)
+            await wait_for_tick(clock, TURN_MS)
             now_ms, settings = clock.monotonic_ms(), self.settings
             self.expire_waiters(now_ms)
             if now_ms >= self._next_epochs_ms:

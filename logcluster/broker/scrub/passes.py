@@ -13,6 +13,7 @@ from logcluster.broker.scrub.repairs import Repairs
 from logcluster.config.sections import ScrubSection
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import in_turns
+from logcluster.runtime.ticks import wait_for_tick
 from logcluster.storage.filesystem import Filesystem
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.scrub.progress import ScrubProgress
@@ -62,13 +63,13 @@ class ScrubPasses:
         while (
             clock.monotonic_ms() - began_ms < min(START_DELAY_MS, self._settings().interval_ms) or not self._may_work()
         ):
-            await clock.sleep_ms(TICK_MS)
+            await wait_for_tick(clock, TICK_MS)
         await self._find_known_damage()
         while True:
             if self._may_work() and self._is_due():
                 await self._continue_pass()
             await self._save()
-            await clock.sleep_ms(TICK_MS)
+            await wait_for_tick(clock, TICK_MS)
 
     def _may_work(self) -> bool:
         return self._settings().enabled and self._is_active() and self._replicas.failure is None

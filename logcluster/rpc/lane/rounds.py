@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable, Hashable
 from typing import Final, Generic, TypeVar
 
+from logcluster.runtime.ticks import next_tick
+
 TURNS: Final = 20
 """Parts of an interval; in each a part of the members is visited."""
 
@@ -29,7 +31,7 @@ class Rounds(Generic[Member]):
         part[member] = None
         self._part_of[member] = part
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(self._pause_s, self._go_on)
+            self._schedule()
 
     def remove(self, member: Member) -> None:
         """This one has left."""
@@ -40,8 +42,12 @@ class Rounds(Generic[Member]):
             self._timer.cancel()
             self._timer = None
 
+    def _schedule(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_at(next_tick(loop, self._pause_s), self._go_on)
+
     def _go_on(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(self._pause_s, self._go_on)
+        self._schedule()
         self._turn = (self._turn + 1) % TURNS
         for member in list(self._parts[self._turn]):
             self._visit(member)

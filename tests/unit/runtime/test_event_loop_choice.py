@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from logcluster.model.errors import InvalidConfig
-from logcluster.runtime.loop_work import loop_kind
+from logcluster.runtime.event_loop import loop_kind
 from logcluster.runtime.process import run_event_loop
 
 

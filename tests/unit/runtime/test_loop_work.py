@@ -26,6 +26,9 @@ class LoopByHand:
         self.delay_s, self._callback = delay_s, callback
         return self
 
+    def time(self) -> float:
+        return 0.0
+
     def cancel(self) -> None:
         self.is_cancelled = True
 
