@@ -32,7 +32,8 @@ from logcluster.model.errors import CorruptMessage, MessageTooLarge, Unsupported
 
 Buffer = bytes | bytearray | memoryview
 
-_ZSTD_LEVEL: Final = 3
+_ZSTD_LEVEL: Final = 2
+"""Compresses JSON records as well as the default of 3, and gives up much sooner on data that does not compress."""
 _GZIP_LEVEL: Final = 6
 _GZIP_WINDOW_BITS: Final = 31
 """zlib's way to say: 32 KiB window, gzip header and trailer."""
