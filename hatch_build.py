@@ -43,6 +43,7 @@ MODULES: Final = (
     "logcluster/record/header.py",
     "logcluster/record/steps.py",
     "logcluster/record/timestamps.py",
+    "logcluster/record/varint.py",
     "logcluster/rpc/lane/client_connection.py",
     "logcluster/rpc/lane/connection.py",
     "logcluster/rpc/lane/context.py",

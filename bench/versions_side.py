@@ -133,7 +133,9 @@ class Load:
         """Random records of 1 KiB, which do not compress, as many as the producer takes."""
         return await self._produce("large", self._large_values, flush_mode, seconds)
 
-    async def _produce(self, name: str, values: list[bytes], flush_mode: str, seconds: float) -> tuple[int, list[float]]:
+    async def _produce(
+        self, name: str, values: list[bytes], flush_mode: str, seconds: float
+    ) -> tuple[int, list[float]]:
         topic = await self._topic(name, flush_mode, PARTITIONS)
         chunk = [values[number % len(values)] for number in range(CHUNK_RECORDS)]
         count, end = 0, time.perf_counter() + seconds

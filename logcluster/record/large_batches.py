@@ -11,7 +11,8 @@ from typing import Final
 
 from logcluster.model.errors import InvalidRecord
 from logcluster.record.header import HEADER_SIZE_BYTES
-from logcluster.record.steps import DecodedRecord, read_varint
+from logcluster.record.steps import DecodedRecord
+from logcluster.record.varint import read_varint
 
 _HEADER_SIZE_BYTES_MIN: Final = 2
 _HEADERS_PER_BATCH_MAX: Final = 1_000_000

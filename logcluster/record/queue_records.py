@@ -27,7 +27,8 @@ from logcluster.record.header import (
     seal_records,
 )
 from logcluster.record.priority import priorities_of_raw
-from logcluster.record.steps import READER_ERRORS, raise_corrupt, read_varint
+from logcluster.record.steps import READER_ERRORS, raise_corrupt
+from logcluster.record.varint import read_varint
 
 _NOT_BEFORE: Final = NOT_BEFORE_HEADER.encode()
 

@@ -11,7 +11,7 @@ from logcluster.model.errors import CorruptMessage
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX
 from logcluster.record.compression import Buffer, Compression, compress, decompress
 from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
-from logcluster.record.steps import read_varint
+from logcluster.record.varint import read_varint
 
 
 def select_records(data: Buffer, header: BatchHeader, is_kept: Sequence[int]) -> bytes:

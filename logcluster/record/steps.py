@@ -19,9 +19,11 @@ from aiokafka.record.default_records import DefaultRecordBatch
 from logcluster.model.errors import CorruptMessage, InvalidRecord, MessageTooLarge
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, KIB
 from logcluster.model.steps import STEP_COST_MAX, Steps
-from logcluster.record.compression import Buffer, Compression, Concatenated, compress, decompress
+from logcluster.record.compression import Compression, Concatenated, compress, decompress
 from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
+from logcluster.record.runs import next_run
 from logcluster.record.timestamps import NO_TIMESTAMP, RecordTimes
+from logcluster.record.varint import read_varint
 
 WINDOW_SIZE_BYTES: Final = 32 * KIB
 """Room for 4,681 empty records, or 16,384 empty headers: two milliseconds."""
@@ -35,7 +37,9 @@ _FILL: Final = 0.9
 """How much of a window is used when records are guessed to be of one size."""
 _NO_TIMES: Final[RecordTimes] = (2**63 - 1, NO_TIMESTAMP)
 _UNREAD: Final = "unconsumed bytes after all records consumed"
-_VARINT_BITS_MAX: Final = 63
+_RUN_RECORDS_MIN: Final = 64
+"""Fewer records are read faster than they are compared."""
+_RUN_RECORDS_MAX: Final = STEP_COST_MAX // 2
 
 
 class DecodedRecord(Protocol):
@@ -138,6 +142,22 @@ class BatchRecords:
     def as_one_stream(self) -> bytes:
         """The compressed batch with its records compressed again, as a single stream."""
         return seal(self.header, compress(self.header.codec, self._buffer))
+
+    def check_run(self, checked_count: int, keys: KeyWatch | None) -> int:
+        """Check the next records together if they have the same layout. Returns their number, or 0."""
+        count = min(self.header.record_count - checked_count, _RUN_RECORDS_MAX)
+        found = next_run(self._buffer, self._position, count, self.header) if count >= _RUN_RECORDS_MIN else None
+        if found is None:
+            return 0
+        run, end = found
+        times = run.time_range()
+        if times is None or run.offsets[0] != self.header.base_offset + checked_count:
+            return 0
+        if keys is not None and not run.has_keys:
+            keys.has_keyless = True
+        self.times = min(self.times[0], times[0]), max(self.times[1], times[1])
+        self._position = end
+        return len(run.offsets)
 
     def guess_window(self, record_count: int) -> Window:
         """Take a window at the next record without looking for its end, as if all `record_count` had one size.
@@ -285,9 +305,24 @@ def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Steps
         CorruptMessage: the records are not `record_count` whole ones and nothing more.
         InvalidRecord: the records' offsets do not run from 0 to n-1, or a record has too many headers.
     """
+    cost = 0
+    for part_cost in _check_parts(records, keys):
+        cost += part_cost
+        if cost >= STEP_COST_MAX:
+            yield cost
+            cost = 0
+    yield cost
+
+
+def _check_parts(records: BatchRecords, keys: KeyWatch | None) -> Iterator[int]:
+    """Check runs while they are long, and then windows. Yields the cost of each."""
     header = records.header
     base_offset, last_count = header.base_offset, header.record_count
-    count = cost = 0
+    count, found = 0, _RUN_RECORDS_MIN
+    while found >= _RUN_RECORDS_MIN:
+        found = records.check_run(count, keys)
+        count += found
+        yield found
     while count < last_count and records.size_bytes:
         window = records.guess_window(last_count - count)
         reader = records.read(window)
@@ -306,13 +341,9 @@ def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Steps
             found, header_count, times = _check_exactly(records, window, base_offset + count, keys)
         records.times = times
         count += found
-        cost += found + header_count + (window.end - window.start) // KIB
-        if cost >= STEP_COST_MAX:
-            yield cost
-            cost = 0
+        yield found + header_count + (window.end - window.start) // KIB
     if count != last_count or records.size_bytes:
         raise_corrupt(f"expected {last_count} records, found {count}, with {records.size_bytes} bytes remaining")
-    yield cost
 
 
 def _check_exactly(
@@ -385,27 +416,6 @@ def raise_corrupt(reason: object) -> NoReturn:
     raise CorruptMessage(f"the records of the batch are damaged: {reason}") from (
         reason if isinstance(reason, Exception) else None
     )
-
-
-def read_varint(data: Buffer, position: int) -> tuple[int, int]:
-    """Return a zigzag varint and the position after it.
-
-    Raises:
-        IndexError: it goes on beyond the end.
-        ValueError: it is longer than a number of 64 bits can be.
-    """
-    byte = data[position]
-    position += 1
-    raw = byte & 0x7F
-    shift = 7
-    while byte & 0x80:
-        if shift > _VARINT_BITS_MAX:
-            raise ValueError("a varint is too long")
-        byte = data[position]
-        position += 1
-        raw |= (byte & 0x7F) << shift
-        shift += 7
-    return (raw >> 1) ^ -(raw & 1), position
 
 
 def last_header_value(records: bytes, start: int, name: bytes) -> bytes | None:

@@ -37,6 +37,7 @@ def counted(spend: Spend) -> Iterator[None]:
             (steps, "DefaultRecordBatch", _reading),
             (steps, "decompress", _decompressing),
             (BatchRecords, "next_window", _passing_over),
+            (BatchRecords, "check_run", _comparing),
             (produce, "fill_in_steps", _packing),
             (typed_records, "_add", _unpacking),
         ):
@@ -85,6 +86,15 @@ def _passing_over(original: Callable[[BatchRecords], Window | None], spend: Spen
         return window
 
     return next_window
+
+
+def _comparing(original: Callable[..., int], spend: Spend) -> Any:
+    def check_run(*arguments: Any) -> int:
+        count = original(*arguments)
+        spend(count)  # an upper bound, which short runs reach
+        return count
+
+    return check_run
 
 
 def _packing(original: Callable[..., Iterator[int]], spend: Spend) -> Any:

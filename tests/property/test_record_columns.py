@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import pytest
 from hypothesis import example, given, settings, strategies as st
 
 from logcluster.model.errors import LogClusterError
 from logcluster.record.batch import decode_records, read_header
 from logcluster.record.builder import Record, build_batch
-from logcluster.record.columns import RUN_RECORDS_MIN, decode_columns
+from logcluster.record.columns import decode_columns
 from logcluster.record.compression import Compression
 from logcluster.record.header import seal
 from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
+from logcluster.record.runs import RUN_RECORDS_MIN
 from logcluster.record.selection import select_records
+from logcluster.record.steps import BatchRecords, KeyWatch, check_in_steps
 
 BASE_MS = 1_700_000_000_000
 Row = tuple[int, int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]
@@ -95,6 +99,45 @@ def test_wrong_bytes_under_a_right_checksum_are_read_alike(
         assert refusal.value.definite
     else:
         assert by_columns(wrong) == expected
+
+
+def validated_singly(batch):
+    with patch("logcluster.record.steps.next_run", return_value=None):
+        return validated(batch)
+
+
+def validated(batch):
+    records, keys = BatchRecords(batch, read_header(batch)), KeyWatch()
+    try:
+        list(check_in_steps(records, keys))
+    except LogClusterError:
+        return None
+    return records.times, keys.has_keyless
+
+
+@given(records=lists, damage=st.lists(st.tuples(st.integers(0, 2**31), st.integers(0, 255)), max_size=2))
+@example(records=[(BASE_MS + index % 50, None, b"x", []) for index in range(200)], damage=[])
+@settings(max_examples=300)
+def test_a_broker_validates_runs_as_it_validates_single_records(records, damage):
+    batch = build_batch(records)
+    payload = bytearray(batch[61:])
+    for place, byte in damage:
+        payload[place % len(payload)] = byte
+    batch = seal(read_header(batch), payload)
+    assert validated(batch) == validated_singly(batch)
+
+
+def test_a_run_that_repeats_offsets_is_refused():
+    batch = build_batch([(BASE_MS, None, b"x", [])] * 64)
+    header = read_header(batch)
+    assert BatchRecords(batch, header).check_run(0, None) == 64
+    assert validated(seal(header._replace(record_count=128, last_offset_delta=127), batch[61:] * 2)) is None
+
+
+def test_timestamps_that_overflow_are_left_to_the_reader():
+    batch = build_batch([(BASE_MS + index, None, b"x", []) for index in range(64)])
+    batch = seal(read_header(batch)._replace(base_timestamp_ms=2**63 - 5), batch[61:])
+    assert validated(batch) == validated_singly(batch)
 
 
 @given(cut=st.integers(1, 3_000), count=st.integers(-2, 2))

@@ -6,7 +6,7 @@ from logcluster.model.header_names import EXPIRES_AT_HEADER
 from logcluster.record.builder import build_batch
 from logcluster.record.expiry import expiry_header, expiry_of, expiry_of_raw, may_expire
 from logcluster.record.header import HEADER_SIZE_BYTES
-from logcluster.record.steps import read_varint
+from logcluster.record.varint import read_varint
 
 NAME = EXPIRES_AT_HEADER.encode()
 

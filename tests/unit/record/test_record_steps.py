@@ -48,7 +48,7 @@ def test_every_step_of_an_expensive_batch_is_short(codec: Compression) -> None:
         (b"".join(record(offset) for offset in range(60_000)), 60_000),
         (b"".join(record(offset, headers=999) for offset in range(100)), 100),
         (b"".join(record(offset, headers=12) for offset in range(5_000)), 5_000),
-        (b"".join(record(offset, bytes(30_000)) for offset in range(270)), 270),
+        (b"".join(record(offset, bytes(30_000 + offset)) for offset in range(270)), 270),
     ):
         costs = steps(sealed(payload, count, codec))
         assert len(costs) > 1

@@ -12,8 +12,7 @@ from typing import Final
 
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX
-from logcluster.record.steps import read_varint
-from logcluster.record.varint import encode_varint
+from logcluster.record.varint import encode_varint, read_varint
 
 Cursor = Mapping[int, int]
 """By partition, the offset of the first record after the place. A partition whose place is unknown is left out."""
