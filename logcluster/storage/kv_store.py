@@ -26,15 +26,17 @@ from logcluster.storage.rocks_recovery import LOCK_FILE, SyncedMark, recover
 
 _WRITE_BUFFER_SIZE_BYTES: Final = 4 * MIB
 _OPEN_FILES_MAX: Final = 64
+_FILTER_BITS_PER_KEY: Final = 10
+_WRITE_BUFFER_FILTER_RATIO: Final = 0.02
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a frozen one takes three times as long to create
 class Put:
     key: bytes
     value: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Delete:
     key: bytes
 
@@ -219,20 +221,24 @@ def _options() -> rocksdict.Options:
     options.set_max_total_wal_size(4 * _WRITE_BUFFER_SIZE_BYTES)
     options.set_stats_dump_period_sec(0)
     options.set_paranoid_checks(True)
+    # Every new key of a coordinator is looked up first. Bloom filters answer for absent keys without a search.
+    tables = rocksdict.BlockBasedOptions()
+    tables.set_bloom_filter(_FILTER_BITS_PER_KEY, False)
+    options.set_block_based_table_factory(tables)
+    options.set_memtable_prefix_bloom_ratio(_WRITE_BUFFER_FILTER_RATIO)
+    options.set_memtable_whole_key_filtering(True)
     return options
 
 
 def _raw_batch(batch: Batch) -> rocksdict.WriteBatch:
     raw = rocksdict.WriteBatch(raw_mode=True)
     for operation in batch.operations:
-        match operation:
-            case Put(key=key, value=value):
-                raw.put(key, value)
-            case Delete(key=key):
-                raw.delete(key)
-            case DeleteRange(start=start, end=end):
-                if start < end:
-                    raw.delete_range(start, end)
+        if isinstance(operation, Put):  # class patterns would cost more than the write
+            raw.put(operation.key, operation.value)
+        elif isinstance(operation, Delete):
+            raw.delete(operation.key)
+        elif operation.start < operation.end:
+            raw.delete_range(operation.start, operation.end)
     return raw
 
 

@@ -145,8 +145,8 @@ class ShardStore:
             StorageFailure: the store cannot be read.
         """
         prefix = b"d" + _shard_bytes(shard)
-        found = ((key, self._store.get(prefix + key)) for key in keys)
-        return {key: value for key, value in found if value is not None}
+        get = self._store.get
+        return {key: value for key in keys if (value := get(prefix + key)) is not None}
 
     def scan(self, shard: TopicIdPartition, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Keys of the shard from `start` on, in order, and their values; reads as far as it is asked to.
