@@ -16,6 +16,20 @@ def record_message(
     )
 
 
+def fill_record(
+    record: record_pb2.Record, key: bytes | None, value: bytes | None, headers: Iterable[tuple[str, bytes | None]]
+) -> None:
+    """Fill the empty record field of another message, which is faster than copying a `record_message` into it."""
+    if key is not None:
+        record.key = key
+    if value is None:
+        record.SetInParent()
+    else:
+        record.value = value
+    for name, content in headers:
+        record.headers.add(key=name, value=content)
+
+
 def record_parts(record: record_pb2.Record) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]:
     """Return the key, the value and the headers. What is absent is None."""
     return (

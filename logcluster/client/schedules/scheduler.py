@@ -16,9 +16,10 @@ from logcluster.model.errors import LogClusterError, StorageQuotaExceeded
 from logcluster.model.limits import SCHEDULED_SIZE_BYTES_MAX, SCHEDULES_PER_REQUEST_MAX
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as pb
-from logcluster.wire.record_messages import record_message
+from logcluster.wire.record_messages import fill_record
 
 _RANDOM_BITS: Final = 80
+_TimeAndId = tuple[int, bytes]
 
 
 class ScheduleFuture(RecordFuture):
@@ -26,8 +27,8 @@ class ScheduleFuture(RecordFuture):
 
     __slots__ = ("_id",)
 
-    def __init__(self, batch: Batch, deliver_at_ms: int, schedule_id: bytes) -> None:
-        super().__init__(batch, 0, deliver_at_ms)
+    def __init__(self, batch: Batch, index: int, deliver_at_ms: int, schedule_id: bytes) -> None:
+        RecordFuture.__init__(self, batch, index, deliver_at_ms)
         self._id = schedule_id
 
     def result(self) -> ScheduleAck:
@@ -37,7 +38,7 @@ class ScheduleFuture(RecordFuture):
         return ScheduleAck(ack.topic, ack.partition, None, self._timestamp_ms, str(schedule_id))
 
 
-class Scheduler(SideSender[pb.ScheduledRecord]):
+class Scheduler(SideSender[_TimeAndId]):
     """Buffers and sends the delayed records of one producer."""
 
     task_name = "schedule"
@@ -67,27 +68,28 @@ class Scheduler(SideSender[pb.ScheduledRecord]):
         Raises:
             RequestError: it is invalid.
         """
-        batch = self._new_batch(topic, key, value, headers)
         schedule_id = self._next_id()
-        record = record_message(key, value, headers)
-        message = pb.ScheduledRecord(id=schedule_id, deliver_at_ms=deliver_at_ms, record=record)
-        self._enqueue(SideRecord(batch, message, partition, key), size_bytes)
-        return ScheduleFuture(batch, deliver_at_ms, schedule_id)
+        record = (key, value, headers or (), (deliver_at_ms, schedule_id))
+        batch, index = self._enqueue(topic, record, key if partition is None else partition, size_bytes)
+        return ScheduleFuture(batch, index, deliver_at_ms, schedule_id)
 
     def _next_id(self) -> bytes:
         """An id above this producer's earlier ones: records with the same time are delivered in order of their ids.
 
         As a monotonic ULID: 48 bits of time, then 80 random bits, which are counted up unless the clock has advanced.
         """
-        drawn = self._context.clock.now_ms() << _RANDOM_BITS | self._context.generator.getrandbits(_RANDOM_BITS)
-        self._last_id = drawn if drawn >> _RANDOM_BITS > self._last_id >> _RANDOM_BITS else self._last_id + 1
+        now_ms = self._context.clock.now_ms()
+        if now_ms > self._last_id >> _RANDOM_BITS:
+            self._last_id = now_ms << _RANDOM_BITS | self._context.generator.getrandbits(_RANDOM_BITS)
+        else:
+            self._last_id += 1
         return self._last_id.to_bytes(ID_SIZE_BYTES, "big")
 
     async def _call(
         self,
         topic: str,
         partition: int,
-        records: Sequence[SideRecord[pb.ScheduledRecord]],
+        records: Sequence[SideRecord[_TimeAndId]],
         *,
         timeout_ms: int,
         on_failure: Callable[[LogClusterError], None],
@@ -96,8 +98,12 @@ class Scheduler(SideSender[pb.ScheduledRecord]):
             partition=pb.SchedulePartition(
                 topic=topic, topic_id=self._context.cache.topic_id(topic), partition=partition
             ),
-            records=[record.message for record in records],
         )
+        add = request.records.add
+        for key, value, headers, time_and_id in records:
+            message = add()
+            message.deliver_at_ms, message.id = time_and_id
+            fill_record(message.record, key, value, headers)
         await self._coordinators.call(
             f"{topic}-{partition}",
             lambda schedules: schedules.ScheduleRecords,

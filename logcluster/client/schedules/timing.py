@@ -24,23 +24,22 @@ class Timing(NamedTuple):
         Raises:
             InvalidRequest: the options contradict one another, or are out of range.
         """
-        priority = self.priority
+        deliver_at_ms, delay_ms, ttl_ms, priority, message_id = self
         if priority is not None and not _is_priority(priority):
             raise InvalidRequest(f"priority must be an integer from 0 to {PRIORITY_MAX}, not {priority!r:.80}")
-        if self.message_id is not None:
-            self._check_message_id(self.message_id)
-        for name in ("deliver_at_ms", "delay_ms", "ttl_ms"):
-            value = getattr(self, name)
-            if value is not None and (isinstance(value, bool) or not isinstance(value, int) or value < 0):
-                raise InvalidRequest(f"{name} must be a non-negative integer number of milliseconds, not {value!r}")
-        if self.ttl_ms == 0:
-            raise InvalidRequest("ttl_ms must be at least 1, not 0")
-        if self.delay_ms is None:
-            deliver_at_ms = self.deliver_at_ms
-        elif self.deliver_at_ms is None:
-            deliver_at_ms = now_ms + self.delay_ms
-        else:
-            raise InvalidRequest("`deliver_at_ms` and `delay_ms` cannot be combined")
+        if message_id is not None:
+            self._check_message_id(message_id)
+        if deliver_at_ms is not None:
+            _check_milliseconds("deliver_at_ms", deliver_at_ms)
+        if ttl_ms is not None:
+            _check_milliseconds("ttl_ms", ttl_ms)
+            if ttl_ms == 0:
+                raise InvalidRequest("ttl_ms must be at least 1, not 0")
+        if delay_ms is not None:
+            _check_milliseconds("delay_ms", delay_ms)
+            if deliver_at_ms is not None:
+                raise InvalidRequest("`deliver_at_ms` and `delay_ms` cannot be combined")
+            deliver_at_ms = now_ms + delay_ms
         if deliver_at_ms is not None and deliver_at_ms > now_ms + SCHEDULE_AHEAD_MS_MAX:
             raise InvalidRequest(
                 "a record can be scheduled at most one year ahead", hint="`deliver_at_ms` is in milliseconds since 1970"
@@ -59,3 +58,8 @@ class Timing(NamedTuple):
 
 def _is_priority(value: object) -> bool:
     return isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= PRIORITY_MAX
+
+
+def _check_milliseconds(name: str, value: object) -> None:
+    if isinstance(value, bool) or not isinstance(value, int) or value < 0:
+        raise InvalidRequest(f"{name} must be a non-negative integer number of milliseconds, not {value!r}")

@@ -1,49 +1,65 @@
 """The common part of the senders whose records do not travel in produce requests.
 
-Each record has its own batch, which backs its future. One request per partition is in flight at a time, and the next
-carries all records that arrived meanwhile, so the records of a partition keep their order.
+New records join one batch per topic, which backs their futures. Routing moves them to batches per partition, each of
+which becomes one request. One request per partition is in flight at a time, so its records keep their order.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import ClassVar, Final, Generic, TypeVar
 
 from logcluster.client.context import Context
 from logcluster.client.futures import wait_for_end
 from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
-from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.partitioner import key_hash
-from logcluster.model.errors import LogClusterError, RequestError, UnknownTopicOrPartition
+from logcluster.model.errors import Disconnected, LogClusterError, RequestError, UnknownTopicOrPartition
+from logcluster.model.limits import HEADERS_PER_RECORD_MAX
 from logcluster.model.rights import AclOperation
+from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
 from logcluster.runtime.scope import TaskScope
 
 TIMEOUT_MS_MAX: Final = 5 * 60 * 1000
 """A record is retried no longer than the cluster, by default, remembers its ID."""
+_RECORD_FRAMING_BYTES: Final = 48
+_HEADER_FRAMING_BYTES: Final = 16
+"""Upper bounds for what a request needs in addition to the bytes of a record and of a header."""
+_new_tuple: Final = tuple.__new__
+
+Extra = TypeVar("Extra")
+SideRecord = tuple[bytes | None, bytes | None, Headers, Extra]
+"""The key, the value, the headers, and what the kind of sender adds to them."""
+_Entry = tuple[SideRecord[Extra], int | bytes | None, int, int, int]
+"""A record, its destination, its size in the buffer, its size in a request, and its deadline.
+
+Plain tuples are much cheaper than named ones, both to create and for the garbage collector.
+"""
 
 
-class _Message(Protocol):
-    def ByteSize(self) -> int: ...  # noqa: N802
+class _SideBatch(Batch, Generic[Extra]):
+    """Records that share an outcome. They are encoded when they are sent, so the builder stays empty."""
+
+    __slots__ = ("entries", "request_size_bytes")
+
+    def __init__(self, topic: str, partition: int, *, created_ms: int, deadline_ms: int) -> None:
+        super().__init__(
+            topic,
+            partition,
+            compression=Compression.NONE,
+            size_bytes_max=0,
+            created_ms=created_ms,
+            deadline_ms=deadline_ms,
+        )
+        self.entries: list[_Entry[Extra]] = []
+        self.request_size_bytes = 0
 
 
-Message = TypeVar("Message", bound=_Message)
-
-
-class SideRecord(NamedTuple, Generic[Message]):
-    """A record that has no outcome yet."""
-
-    batch: Batch
-    message: Message
-    partition: int | None
-    """The one that the user named."""
-    routing_key: bytes | None
-    """Chooses the partition otherwise. Without one, the choice is random."""
-
-
-class SideSender(ABC, Generic[Message]):
+class SideSender(ABC, Generic[Extra]):
     """Buffers and sends one kind of a producer's records.
 
     Args:
@@ -62,129 +78,196 @@ class SideSender(ABC, Generic[Message]):
         self._context = context
         self._scope = scope
         self._on_freed = on_freed
-        self._unrouted: dict[str, list[SideRecord[Message]]] = {}
-        self._waiting: dict[tuple[str, int], list[SideRecord[Message]]] = {}
-        self._unresolved: dict[Batch, None] = {}
+        self._timeout_ms = min(accumulator.options.delivery_timeout_ms, TIMEOUT_MS_MAX)
+        self._unrouted: dict[str, _SideBatch[Extra]] = {}
+        self._waiting: dict[tuple[str, int], deque[_SideBatch[Extra]]] = {}
+        self._unresolved: dict[_SideBatch[Extra], None] = {}
 
     @abstractmethod
     async def _call(
         self,
         topic: str,
         partition: int,
-        records: Sequence[SideRecord[Message]],
+        records: Sequence[SideRecord[Extra]],
         *,
         timeout_ms: int,
         on_failure: Callable[[LogClusterError], None],
     ) -> None:
-        """Store the records, with retries. It may set the offset and the timestamp of their batches."""
+        """Store the records, with retries."""
 
-    def _new_batch(self, topic: str, key: bytes | None, value: bytes | None, headers: Headers) -> Batch:
-        """Create the batch that backs the future of a record. Raises `RequestError` if the record is invalid."""
-        now_ms = self._context.clock.monotonic_ms()
-        batch = Batch(
-            topic,
-            -1,
-            compression=Compression.NONE,
-            size_bytes_max=0,
-            created_ms=now_ms,
-            deadline_ms=now_ms + min(self._accumulator.options.delivery_timeout_ms, TIMEOUT_MS_MAX),
-        )
-        batch.append(0, key, value, headers)
-        batch.origin = self._context.origin
-        return batch
+    def _enqueue(
+        self,
+        topic: str,
+        record: SideRecord[Extra],
+        destination: int | bytes | None,
+        size_bytes: int,
+        extra_bytes: int = 0,
+    ) -> tuple[Batch, int]:
+        """Buffer a record whose types are checked, and return the batch and the index for its future.
 
-    def _enqueue(self, record: SideRecord[Message], size_bytes: int) -> None:
-        batch, topic = record.batch, record.batch.topic
-        batch.buffered_size_bytes = size_bytes
+        Args:
+            destination: a partition, the key that chooses one, or None for a random one.
+            size_bytes: counts against the producer's buffer.
+            extra_bytes: the size of variable-length fields other than the key, the value and the headers.
+
+        Raises:
+            RequestError: no batch can hold the record.
+        """
+        key, value, headers, _ = record
+        request_size_bytes = _RECORD_FRAMING_BYTES + len(key or b"") + len(value or b"") + extra_bytes
+        for name, content in headers:
+            request_size_bytes += _HEADER_FRAMING_BYTES + len(name.encode()) + len(content or b"")
+        if request_size_bytes > self.request_size_bytes_max or len(headers) > HEADERS_PER_RECORD_MAX:
+            build_batch([(0, key, value, headers)])  # raises the same errors as for an ordinary record
+        deadline_ms = self._context.clock.monotonic_ms() + self._timeout_ms
+        batch = self._unrouted.get(topic)
+        if batch is None:
+            batch = self._unrouted[topic] = self._new_batch(topic, -1, deadline_ms)
+            self._scope.spawn(self._route(batch), name=f"{self.task_name}-{topic}")
+        batch.entries.append((record, destination, size_bytes, request_size_bytes, deadline_ms))
+        batch.buffered_size_bytes += size_bytes
         self._accumulator.buffered_size_bytes += size_bytes
+        return batch, len(batch.entries) - 1
+
+    def _new_batch(self, topic: str, partition: int, deadline_ms: int) -> _SideBatch[Extra]:
+        batch: _SideBatch[Extra] = _SideBatch(
+            topic, partition, created_ms=deadline_ms - self._timeout_ms, deadline_ms=deadline_ms
+        )
+        batch.origin = self._context.origin
         self._unresolved[batch] = None
-        if topic in self._unrouted:
-            self._unrouted[topic].append(record)
-        else:
-            self._unrouted[topic] = [record]
-            self._scope.spawn(self._route(topic), name=f"{self.task_name}-{topic}")
+        return batch
 
     @property
     def record_count(self) -> int:
         """How many records have no outcome yet."""
-        return len(self._unresolved)
+        return sum(len(batch.entries) for batch in self._unresolved)
 
     async def flush(self) -> None:
         """Wait until every record has its outcome. Cancellation: atomic."""
-        for batch in list(self._unresolved):
+        batches: list[Batch] = list(self._unresolved)
+        while batches:
+            batch = batches.pop()
             await wait_for_end(batch)
+            batches += {part.batch: None for part in batch.parts}
 
     def fail(self, error: LogClusterError) -> None:
-        """Give up all records."""
+        """Give up all records. Those in flight may have been stored."""
         self._unrouted.clear()
         self._waiting.clear()
-        self._settle(list(self._unresolved), error)
+        for batch in list(self._unresolved):
+            if batch.attempts and batch.unknown_error is None:
+                batch.unknown_error = Disconnected(f"the producer stopped waiting for the response: {error.message}")
+            self._settle(batch, error)
 
-    async def _route(self, topic: str) -> None:
+    async def _route(self, unrouted: _SideBatch[Extra]) -> None:
         """Find the partitions of the records that wait for their topic."""
+        topic = unrouted.topic
         try:
             count = len((await self._context.metadata.topic(topic, needs=AclOperation.WRITE)).partitions)
         except LogClusterError as error:
-            self._settle([record.batch for record in self._unrouted.pop(topic, ())], error)
+            self._settle(unrouted, error)
             return
-        chosen = self._context.generator.randrange(count)
-        for record in self._unrouted.pop(topic, ()):
-            partition = record.partition
-            if partition is None:
-                partition = chosen if record.routing_key is None else key_hash(record.routing_key) % count
-            if not 0 <= partition < count:
-                message = f"topic {topic!r} has partitions 0 to {count - 1}, not {partition}"
-                self._settle([record.batch], UnknownTopicOrPartition(message, topic=topic, partition=partition))
-                continue
-            record.batch.partition = partition
-            place = (topic, partition)
-            if place in self._waiting:
-                self._waiting[place].append(record)
+        finally:
+            if self._unrouted.get(topic) is unrouted:
+                del self._unrouted[topic]
+        if unrouted.is_done:
+            return
+        for batch in self._distribute(unrouted, count):
+            place = (topic, batch.partition)
+            if not 0 <= batch.partition < count:
+                message = f"topic {topic!r} has partitions 0 to {count - 1}, not {batch.partition}"
+                self._settle(batch, UnknownTopicOrPartition(message, topic=topic, partition=batch.partition))
+            elif place in self._waiting:
+                self._waiting[place].append(batch)
             else:
-                self._waiting[place] = [record]
-                self._scope.spawn(self._send_all(place), name=f"{self.task_name}-{topic}-{partition}")
+                self._waiting[place] = deque([batch])
+                self._scope.spawn(self._send_all(place), name=f"{self.task_name}-{topic}-{batch.partition}")
+
+    def _distribute(self, unrouted: _SideBatch[Extra], partition_count: int) -> list[_SideBatch[Extra]]:
+        """Move each record to the last unsent batch of its partition. Return the batches that had to be created."""
+        topic, chosen = unrouted.topic, self._context.generator.randrange(partition_count)
+        count_max, size_bytes_max = self.request_record_count_max, self.request_size_bytes_max
+        last: dict[int, _SideBatch[Extra]] = {}
+        created: list[_SideBatch[Extra]] = []
+        parts: list[Part] = []
+        for index, entry in enumerate(unrouted.entries):
+            _, destination, size_bytes, request_size_bytes, deadline_ms = entry
+            if isinstance(destination, bytes):
+                partition = key_hash(destination) % partition_count
+            else:
+                partition = chosen if destination is None else destination
+            batch = last.get(partition)
+            if batch is None and (waiting := self._waiting.get((topic, partition))):
+                batch = last[partition] = waiting[-1]
+            if (
+                batch is None
+                or len(batch.entries) == count_max
+                or batch.request_size_bytes + request_size_bytes > size_bytes_max
+            ):
+                batch = last[partition] = self._new_batch(topic, partition, deadline_ms)
+                created.append(batch)
+            parts.append(_new_tuple(Part, (index, batch, len(batch.entries))))
+            batch.entries.append(entry)
+            batch.buffered_size_bytes += size_bytes
+            batch.request_size_bytes += request_size_bytes
+        self._move(unrouted, parts)
+        return created
 
     async def _send_all(self, place: tuple[str, int]) -> None:
         """Send what waits for a partition, a request at a time."""
         while waiting := self._waiting.get(place):
-            count = size_bytes = 0
-            for record in waiting[: self.request_record_count_max]:
-                size_bytes += record.message.ByteSize()
-                if count and size_bytes > self.request_size_bytes_max:
-                    break
-                count += 1
-            self._waiting[place] = waiting[count:]
-            await self._send(place, waiting[:count])
+            await self._send(waiting.popleft())
         self._waiting.pop(place, None)
 
-    async def _send(self, place: tuple[str, int], records: Sequence[SideRecord[Message]]) -> None:
-        """Send some records and settle them. If the request is refused, they are sent one by one."""
+    async def _send(self, batch: _SideBatch[Extra]) -> None:
+        """Send a batch and settle it. If the request is rejected, its records are sent one by one."""
 
         def failed(error: LogClusterError) -> None:
-            for record in records:
-                record.batch.last_error = error
-                if not error.definite:
-                    record.batch.unknown_error = record.batch.unknown_error or error
+            if not error.definite:
+                batch.unknown_error = batch.unknown_error or error
 
-        timeout_ms = max(1, min(record.batch.deadline_ms for record in records) - self._context.clock.monotonic_ms())
+        if batch.is_done:
+            return
+        timeout_ms = max(1, batch.deadline_ms - self._context.clock.monotonic_ms())
+        records = [entry[0] for entry in batch.entries]
         error: LogClusterError | None = None
+        batch.attempts += 1
         try:
-            await self._call(*place, records, timeout_ms=timeout_ms, on_failure=failed)
+            await self._call(batch.topic, batch.partition, records, timeout_ms=timeout_ms, on_failure=failed)
         except LogClusterError as refusal:
             error = refusal
-        if isinstance(error, RequestError) and not error.retriable and len(records) > 1:
-            for record in records:
-                await self._send(place, [record])
-            return
-        self._settle([record.batch for record in records], error)
+        if isinstance(error, RequestError) and not error.retriable and len(batch.entries) > 1:
+            for single in self._split(batch):
+                await self._send(single)
+        else:
+            self._settle(batch, error)
 
-    def _settle(self, batches: Sequence[Batch], error: LogClusterError | None) -> None:
-        for batch in batches:
-            if self._unresolved.pop(batch, batch) is batch:
-                continue
-            if error is None:
-                batch.succeed(batch.base_offset, batch.log_append_time_ms)
-            else:
-                batch.fail(error)
-            self._accumulator.finished(batch)
+    def _split(self, batch: _SideBatch[Extra]) -> list[_SideBatch[Extra]]:
+        """Give each record its own batch."""
+        singles = []
+        for entry in batch.entries:
+            _, _, size_bytes, _, deadline_ms = entry
+            single = self._new_batch(batch.topic, batch.partition, deadline_ms)
+            single.entries.append(entry)
+            single.buffered_size_bytes = size_bytes
+            single.unknown_error = batch.unknown_error
+            singles.append(single)
+        self._move(batch, [Part(index, single, 0) for index, single in enumerate(singles)])
+        return singles
+
+    def _move(self, batch: _SideBatch[Extra], parts: list[Part]) -> None:
+        del self._unresolved[batch]
+        batch.entries.clear()
+        batch.move_to(parts)
+
+    def _settle(self, batch: _SideBatch[Extra], error: LogClusterError | None) -> None:
+        if batch.is_done:
+            return
+        del self._unresolved[batch]
+        if error is None:
+            batch.succeed(-1, -1)
+        else:
+            batch.fail(error, record_count=len(batch.entries))
+        batch.entries.clear()  # futures keep the batch
+        self._accumulator.finished(batch)
         self._on_freed()

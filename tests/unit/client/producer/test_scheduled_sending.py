@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import pickle
 import time
 from typing import Any
@@ -14,7 +15,7 @@ from support.client.transaction_cluster import TransactionCluster
 from logcluster.client.records import RecordAck, RecordsLost, ScheduleAck
 from logcluster.client.schedules.calls import ScheduleId
 from logcluster.model import errors
-from logcluster.model.limits import SCHEDULE_AHEAD_MS_MAX
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, SCHEDULE_AHEAD_MS_MAX
 from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as pb
 from logcluster.wire.status import error_detail
 
@@ -238,3 +239,97 @@ async def test_a_used_up_storage_quota_refuses_a_scheduled_record_at_once(monkey
             await producer.send("jobs", b"v", delay_ms=DAY_MS)
     assert refusal.value.definite
     assert cluster.requests == [1]
+
+
+def hold_responses(cluster: Cluster) -> tuple[asyncio.Event, asyncio.Event]:
+    """Return an event that reports a stored request, and one that releases the responses."""
+    stored, released = asyncio.Event(), asyncio.Event()
+
+    async def after(broker_id: int, method: str, request: Any) -> None:
+        if method == "ScheduleRecords":
+            stored.set()
+            await released.wait()
+
+    cluster.after = after
+    return stored, released
+
+
+async def test_records_that_arrive_during_a_request_share_the_next_one_in_order() -> None:
+    cluster = Cluster()
+    cluster.add_topic("t")
+    stored, released = hold_responses(cluster)
+    values = [b"%d" % number for number in range(6)]
+    async with cluster.client() as client, client.producer() as producer:
+        for value in values:
+            producer.send_nowait("t", value, delay_ms=5)
+            await stored.wait()
+            await asyncio.sleep(0)
+        released.set()
+    assert cluster.requests == [1, 5]
+    assert [item.record.value for _, item in cluster.kept.values()] == values
+
+
+async def test_a_record_in_flight_when_the_producer_stops_may_be_stored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logcluster.client.producer.CANCELLED_FLUSH_MS_MAX", 1)
+    cluster = Cluster()
+    cluster.add_topic("t")
+    stored, _ = hold_responses(cluster)
+    async with cluster.client() as client:
+        with pytest.raises(asyncio.CancelledError):
+            async with client.producer() as producer:
+                sent = producer.send_nowait("t", b"sent", delay_ms=5)
+                await stored.wait()
+                waiting = producer.send_nowait("t", b"waiting", delay_ms=5)
+                raise asyncio.CancelledError
+    assert len(cluster.kept) == 1
+    assert [error.definite for future in (sent, waiting) if (error := future.exception())] == [False, True]
+
+
+async def test_records_of_one_request_have_their_own_results_and_unchecked_failures_are_counted() -> None:
+    cluster = Cluster()
+    cluster.add_topic("t", 2)
+    records = [(b"bad", 0), (b"a", 1), (b"b", 0), (b"x", 7), (b"c", 1), (b"y", 7), (b"z", 7)]
+    async with cluster.client() as client:
+        with pytest.raises(RecordsLost, match="2 records were not written to t-7"):
+            async with client.producer() as producer:
+                futures = {value: producer.send_nowait("t", value, partition=to, delay_ms=5) for value, to in records}
+                await producer.flush()
+                assert isinstance(futures[b"bad"].exception(), errors.InvalidRecord)
+                assert isinstance(futures[b"y"].exception(), errors.UnknownTopicOrPartition)
+                assert producer.buffered_size_bytes == 0
+    assert len(cluster.kept) == 3
+    for partition, item in cluster.kept.values():
+        ack = futures[item.record.value].result()
+        assert isinstance(ack, ScheduleAck)
+        assert ScheduleId.parse(ack.schedule_id) == ("t", partition, item.deliver_at_ms, item.id)
+
+
+async def test_a_rejection_after_a_lost_response_is_not_definite() -> None:
+    cluster = Cluster()
+    cluster.add_topic("t")
+
+    async def after(broker_id: int, method: str, request: Any) -> None:
+        if method == "ScheduleRecords":
+            if len(cluster.requests) == 1:
+                raise lost()
+            raise errors.InvalidRecord("the topic has changed")
+
+    cluster.after = after
+    async with cluster.client() as client, client.producer() as producer:
+        futures = [producer.send_nowait("t", b"v", delay_ms=5) for _ in range(2)]
+        await producer.flush()
+        assert [error.definite for future in futures if (error := future.exception())] == [False, False]
+    assert cluster.requests == [2, 2, 1, 1]
+
+
+async def test_headers_count_toward_the_request_size_and_impossible_records_fail_at_once() -> None:
+    cluster = Cluster()
+    cluster.add_topic("t")
+    async with cluster.client() as client, client.producer() as producer:
+        with pytest.raises(errors.InvalidRecord, match="1001 headers"):
+            producer.send_nowait("t", b"v", headers=[("h", None)] * 1_001, delay_ms=5)
+        with pytest.raises(errors.MessageTooLarge):
+            producer.send_nowait("t", b"v", headers={"h": bytes(BATCH_SIZE_BYTES_MAX)}, delay_ms=5)
+        for _ in range(3):
+            producer.send_nowait("t", bytes(200_000), headers={"h": bytes(200_000)}, delay_ms=5)
+    assert cluster.requests == [2, 1]
