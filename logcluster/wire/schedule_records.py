@@ -62,9 +62,9 @@ class ScheduleRecordCodec(RecordCodec[TimelineRecord]):
     def encode(self, record: TimelineRecord) -> tuple[bytes, bytes | None]:
         """Key and value; the value is None for a record that removes its key."""
         prefix = self.prefix(record.timeline)
+        if isinstance(record, ScheduledRecord):  # by far the most frequent, and class patterns are slow
+            return prefix + _SCHEDULED + record.key, record.content
         match record:
-            case ScheduledRecord(key=key, content=content):
-                return prefix + _SCHEDULED + key, content
             case EndRecord(key=key, end=end):
                 return prefix + _END + key, None if end is None else _end(end)
             case FlightRecord(flight=flight):

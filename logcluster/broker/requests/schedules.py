@@ -101,7 +101,7 @@ class ScheduleRequests:
         _check_count(records)
         self._storage.check(partition.topic)
         self._quotas.producing(caller)
-        schedules = [NewSchedule(_key(item), item.deliver_at_ms, item.record) for item in records]
+        schedules = [(_key(item), item.record) for item in records]
         await self._host.schedule(partition, schedules, timeout_ms=timeout_ms)
         await self._quotas.hold(self._quotas.produced(caller, size_bytes), time_remaining_s())
 
@@ -139,13 +139,14 @@ class ScheduleRequests:
 
 
 def _key(name: ScheduleName) -> bytes:
-    if len(name.id) != ID_SIZE_BYTES:
-        raise InvalidRequest(f"a schedule id must have {ID_SIZE_BYTES} bytes", size_bytes=len(name.id))
-    if not 0 <= name.deliver_at_ms <= TIME_MS_MAX:
+    schedule_id, deliver_at_ms = name.id, name.deliver_at_ms
+    if len(schedule_id) != ID_SIZE_BYTES:
+        raise InvalidRequest(f"a schedule id must have {ID_SIZE_BYTES} bytes", size_bytes=len(schedule_id))
+    if not 0 <= deliver_at_ms <= TIME_MS_MAX:
         raise InvalidRequest(
-            "the time of a schedule must be a Unix timestamp in milliseconds", deliver_at_ms=name.deliver_at_ms
+            "the time of a schedule must be a Unix timestamp in milliseconds", deliver_at_ms=deliver_at_ms
         )
-    return schedule_key(name.deliver_at_ms, name.id)
+    return schedule_key(deliver_at_ms, schedule_id)
 
 
 def _check_count(items: Sized) -> None:

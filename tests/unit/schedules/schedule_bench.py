@@ -144,10 +144,10 @@ class World:
         for delay_ms, value in records:
             time_ms = self.clock.now_ms() + delay_ms
             record = record_pb2.Record(value=value, **fields)  # type: ignore[arg-type]
-            schedules.append(NewSchedule(schedule_key(time_ms, value.rjust(16)[:16]), time_ms, record))
+            schedules.append((schedule_key(time_ms, value.rjust(16)[:16]), record))
         await self.again(schedules, partition=partition)
         self.schedules = schedules
-        return [schedule.key for schedule in schedules]
+        return [key for key, _ in schedules]
 
     async def again(self, schedules: Sequence[NewSchedule], partition: int = 0) -> None:
         assert self.broker is not None

@@ -9,7 +9,9 @@ from schedule_bench import playing
 from support.broker.coordinator_bench import in_virtual_time
 
 from logcluster.broker.coordinators.schedules import dispatcher as keeper_module
+from logcluster.broker.coordinators.schedules.contents import encode_contents
 from logcluster.core.coordinators.schedules.coordinator import END_REMEMBERED_MS
+from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import (
     DiskFull,
     InvalidRecord,
@@ -19,6 +21,7 @@ from logcluster.model.errors import (
     MessageTooLarge,
     UnknownTopicOrPartition,
 )
+from logcluster.wire.gen.logcluster.v1.record_pb2 import Record
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
@@ -214,6 +217,8 @@ async def test_what_its_topic_would_not_take_is_refused():
             await world.schedule((5, b"x" * 950_000))
         with pytest.raises(UnknownTopicOrPartition):
             await world.schedule((5, b"x"), partition=3)
+        with pytest.raises(InvalidRecord, match="1001 headers"):
+            await world.schedule((5, b"x"), headers=[{}] * 1_001)
         world.configure(max_message_bytes="2000", cleanup_policy="compact")
         with pytest.raises(InvalidRecord):
             await world.schedule((5, b"x"))
@@ -242,3 +247,10 @@ async def test_many_requests_at_once():
         await asyncio.gather(*(world.schedule((1_000 + n % 7, b"%d" % n)) for n in range(300)))
         await world.clock.sleep_ms(2_000)
         assert sorted(int(value) for value in world.target.values()) == list(range(300))
+
+
+def test_only_the_key_the_value_and_the_headers_are_stored():
+    content = Record(key=b"", headers=[{"key": "h"}]).SerializeToString()
+    unknown_field = b"\x78\x01"
+    record = Record.FromString(content + Record(offset=7).SerializeToString() + unknown_field)
+    assert encode_contents([record], TopicConfig.from_overrides({})) == [content]

@@ -11,8 +11,8 @@ from logcluster.core.coordinators.schedules.records import Flight
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import InvalidRecord, InvalidTimestamp, MessageTooLarge
 from logcluster.model.hashing import murmur2
-from logcluster.model.limits import KIB, SCHEDULED_SIZE_BYTES_MAX
-from logcluster.record.builder import BatchBuilder, Headers, build_batch
+from logcluster.model.limits import HEADERS_PER_RECORD_MAX, KIB, SCHEDULED_SIZE_BYTES_MAX
+from logcluster.record.builder import Headers, build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.wire.gen.logcluster.v1 import record_pb2 as pb
@@ -22,43 +22,49 @@ _PLAIN_SIZE_BYTES_MAX = 4 * KIB
 _LONGEST_TIME_MS = 10**13 - 1
 
 
-def encode_content(record: pb.Record, config: TopicConfig) -> bytes:
-    """The record as it is kept.
+def encode_contents(records: Iterable[pb.Record], config: TopicConfig) -> list[bytes]:
+    """Return the stored form of each record. Fields that are not stored are cleared in the given messages.
 
     Raises:
-        InvalidTimestamp: it has one; it gets that of its delivery.
-        InvalidRecord: it is none, or its topic wants a key.
-        MessageTooLarge: its topic, or the coordinator, does not take it.
+        InvalidTimestamp: a record has a timestamp.
+        InvalidRecord: a record has too many headers, or lacks the key that its topic requires.
+        MessageTooLarge: a record exceeds the limit of its topic or of the coordinator.
     """
-    if record.HasField("timestamp_ms"):
-        raise InvalidTimestamp(
-            "`timestamp_ms` cannot be set on a scheduled record",
-            hint="omit the timestamp; the record is stamped when it is delivered",
-        )
-    if config.is_compacted and not record.HasField("key"):
-        raise InvalidRecord("a record for a compacted topic must have a key")
-    content = pb.Record(key=_key(record), value=_value(record), headers=record.headers).SerializeToString()
     size_bytes_max = min(SCHEDULED_SIZE_BYTES_MAX, config.max_message_bytes - HEADER_SIZE_BYTES)
-    if len(content) + RECORD_OVERHEAD_BYTES > size_bytes_max:
-        raise MessageTooLarge(
-            f"the record has {len(content)} bytes, but a scheduled record in this topic must not exceed "
-            f"{max(0, size_bytes_max - RECORD_OVERHEAD_BYTES)} bytes",
-            size_bytes=len(content),
-            size_bytes_max=size_bytes_max,
-        )
-    builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=0)
-    builder.append(0, _key(record), _value(record), _headers(record))
-    return content
+    needs_key = config.is_compacted
+    contents = []
+    for record in records:
+        if record.HasField("timestamp_ms"):
+            raise InvalidTimestamp(
+                "`timestamp_ms` cannot be set on a scheduled record",
+                hint="omit the timestamp; the record is stamped when it is delivered",
+            )
+        if needs_key and not record.HasField("key"):
+            raise InvalidRecord("a record for a compacted topic must have a key")
+        record.offset = 0
+        record.DiscardUnknownFields()
+        content = record.SerializeToString()
+        if len(content) + RECORD_OVERHEAD_BYTES > size_bytes_max:
+            raise MessageTooLarge(
+                f"the record has {len(content)} bytes, but a scheduled record in this topic must not exceed "
+                f"{max(0, size_bytes_max - RECORD_OVERHEAD_BYTES)} bytes",
+                size_bytes=len(content),
+                size_bytes_max=size_bytes_max,
+            )
+        if len(content) > HEADERS_PER_RECORD_MAX and len(record.headers) > HEADERS_PER_RECORD_MAX:
+            build_batch([(0, None, None, _headers(record))])  # raises the same error as for an ordinary record
+        contents.append(content)
+    return contents
 
 
 def encode_recurring_content(record: pb.Record, name: str, config: TopicConfig) -> bytes:
-    """As `encode_content`, for the record of a recurring schedule, which must also fit with its added headers."""
+    """As `encode_contents`, for the record of a recurring schedule, which must also fit with its added headers."""
     check_record_size(record.ByteSize())
     for header in record.headers:
         if header.key in (SCHEDULE_HEADER, OCCURRENCE_HEADER):
             raise InvalidRecord(f"the header {header.key!r} is set by the schedule", hint="use another header name")
-    encode_content(pb.Record.FromString(occurrence_content(record.SerializeToString(), name, _LONGEST_TIME_MS)), config)
-    return encode_content(record, config)
+    occurrence = pb.Record.FromString(occurrence_content(record.SerializeToString(), name, _LONGEST_TIME_MS))
+    return encode_contents([occurrence, record], config)[1]
 
 
 def occurrence_content(content: bytes, name: str, time_ms: int) -> bytes:

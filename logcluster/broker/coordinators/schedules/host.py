@@ -7,11 +7,11 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
-from logcluster.broker.coordinators.schedules.contents import encode_content
+from logcluster.broker.coordinators.schedules.contents import encode_contents
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.schedules.coordinator import Look, ScheduleCoordinator
-from logcluster.core.coordinators.schedules.records import LAST_KEY, Counts, TimelineRecord, timeline_name
+from logcluster.core.coordinators.schedules.records import LAST_KEY, Counts, TimelineRecord, time_of, timeline_name
 from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.feature_levels import SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
@@ -44,12 +44,8 @@ class NamedPartition(NamedTuple):
     """Empty: of whichever topic has the name."""
 
 
-class NewSchedule(NamedTuple):
-    """A record and its delivery time."""
-
-    key: bytes
-    deliver_at_ms: int
-    record: record_pb2.Record
+NewSchedule = tuple[bytes, record_pb2.Record]
+"""The key, which contains the delivery time, and the record."""
 
 
 class ScheduleListing(NamedTuple):
@@ -108,7 +104,7 @@ class LocalScheduleHost:
 
         Raises:
             InvalidRequest: one is to come in more than a year.
-            MessageTooLarge, InvalidRecord, InvalidTimestamp: as `encode_content`; or they are too many.
+            MessageTooLarge, InvalidRecord, InvalidTimestamp: as `encode_contents`; or they are too many.
             UnknownTopicOrPartition, UnknownTopicId: there is no such partition.
             TopicReadOnly: the topic belongs to a standby.
             LogClusterError: as `CoordinatorRuntime.submit`.
@@ -116,15 +112,13 @@ class LocalScheduleHost:
         """
         partition, topic = self._find(named)
         config = TopicConfig.from_overrides(topic.config)
-        latest_ms = self._clock.now_ms() + SCHEDULE_AHEAD_MS_MAX
-        records: list[tuple[bytes, bytes]] = []
-        for schedule in schedules:
-            if schedule.deliver_at_ms > latest_ms:
-                raise InvalidRequest(
-                    "a record can be scheduled at most one year ahead", deliver_at_ms=schedule.deliver_at_ms
-                )
-            records.append((schedule.key, encode_content(schedule.record, config)))
-        size_bytes = sum(len(content) for _, content in records)
+        keys = [key for key, _ in schedules]
+        latest_ms = time_of(max(keys, default=b""))
+        if latest_ms > self._clock.now_ms() + SCHEDULE_AHEAD_MS_MAX:
+            raise InvalidRequest("a record can be scheduled at most one year ahead", deliver_at_ms=latest_ms)
+        contents = encode_contents([record for _, record in schedules], config)
+        records = list(zip(keys, contents, strict=True))
+        size_bytes = sum(map(len, contents))
         if size_bytes > SCHEDULED_SIZE_BYTES_MAX:
             raise MessageTooLarge(
                 f"the scheduled records have {size_bytes} bytes in total, but the limit per request is "
@@ -134,7 +128,7 @@ class LocalScheduleHost:
         decide = self._coordinator.schedule
         await self._ask(
             timeline_name(partition),
-            [key for key, _ in records],
+            keys,
             lambda timeline, look, *now: self._if_writable(partition, decide(timeline, records, look, *now)),
             timeout_ms=timeout_ms,
         )
@@ -231,7 +225,9 @@ class LocalScheduleHost:
             look = Look(None, {})
             if held is not None and held.entity.counts != Counts():
                 token = held.entity.recent.token
-                look = Look(token, await self._stored.look_up(shard.partition.topic_id_partition, name, keys))
+                with_ends = held.entity.counts.over > 0  # records that end from now on are in `recent`
+                place = shard.partition.topic_id_partition
+                look = Look(token, await self._stored.look_up(place, name, keys, with_ends=with_ends))
             remaining_ms = max(1, deadline_ms - self._clock.monotonic_ms())
 
             def decide(timeline: Timeline, *now: int, look: Look = look) -> Result[Any, Response | None]:

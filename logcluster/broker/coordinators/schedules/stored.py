@@ -26,17 +26,21 @@ class StoredTimelines:
         self._store = store
         self._codec = codec
 
-    async def look_up(self, shard: TopicIdPartition, name: str, keys: Sequence[bytes]) -> dict[bytes, State]:
-        """What is known of single records."""
-        return await self._store.read(partial(self._look_up, shard=shard, name=name, keys=keys))
+    async def look_up(
+        self, shard: TopicIdPartition, name: str, keys: Sequence[bytes], *, with_ends: bool = True
+    ) -> dict[bytes, State]:
+        """Return the contents of pending records and, if `with_ends` is set, the outcomes of ended ones."""
+        return await self._store.read(partial(self._look_up, shard=shard, name=name, keys=keys, with_ends=with_ends))
 
     def _look_up(
-        self, shards: ShardStore, shard: TopicIdPartition, name: str, keys: Sequence[bytes]
+        self, shards: ShardStore, shard: TopicIdPartition, name: str, keys: Sequence[bytes], *, with_ends: bool
     ) -> dict[bytes, State]:
         scheduled, ended = self._codec.scheduled_prefix(name), self._codec.end_prefix(name)
         found: dict[bytes, State] = {}
         for key, value in shards.values(shard, (scheduled + key for key in keys)).items():
             found[key[len(scheduled) :]] = value
+        if not with_ends:
+            return found
         for key, value in shards.values(shard, (ended + key for key in keys)).items():
             found[key[len(ended) :]] = read_end(value)
         return found

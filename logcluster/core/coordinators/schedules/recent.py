@@ -7,19 +7,11 @@ growing.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Final
 
 from logcluster.core.coordinators.schedules.records import End
 
 State = bytes | End | None
 """The content of a record that waits, how one ended, or None: it is not known."""
-
-
-class Unknown:
-    """The key has not changed recently, so the store is up to date."""
-
-
-UNKNOWN: Final = Unknown()
 
 
 class RecentStates:
@@ -45,11 +37,6 @@ class RecentStates:
         """Something has happened to a record."""
         self._younger[key] = state
 
-    def get(self, key: bytes) -> State | Unknown:
-        """What has become of a record, if it has changed lately."""
-        state = self._younger.get(key, UNKNOWN)
-        return self._older.get(key, UNKNOWN) if isinstance(state, Unknown) else state
-
     def overlay(self) -> Iterator[tuple[bytes, State]]:
         """Every key and its newest state."""
         for key, state in self._older.items():
@@ -59,8 +46,9 @@ class RecentStates:
 
     def resolve(self, key: bytes, stored: Mapping[bytes, State]) -> State:
         """What a record is now, given what the store has."""
-        state = self.get(key)
-        return stored.get(key) if isinstance(state, Unknown) else state
+        if key in self._younger:
+            return self._younger[key]
+        return self._older[key] if key in self._older else stored.get(key)
 
     def on_stored(self, stored_to: int, *, last_offset: int) -> None:
         """The store has everything below `stored_to`; all that is here is below `last_offset`."""

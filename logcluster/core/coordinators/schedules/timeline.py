@@ -69,13 +69,15 @@ class Timeline(Entity[TimelineRecord]):
 
     def replay(self, record: TimelineRecord) -> None:
         """Take over what a record says."""
+        if isinstance(record, ScheduledRecord):  # by far the most frequent, and class patterns are slow
+            _, key, content = record
+            if content is None:
+                self._drop(key)
+            elif key <= self.read_to:
+                self._keep(key, content)
+            self.recent.put(key, content)
+            return
         match record:
-            case ScheduledRecord(key=key, content=content):
-                if content is None:
-                    self._drop(key)
-                elif key <= self.read_to:
-                    self._keep(key, content)
-                self.recent.put(key, content)
             case EndRecord(key=key, end=end):
                 self.recent.put(key, end)
             case FlightRecord(flight=flight):
@@ -165,7 +167,7 @@ class Timeline(Entity[TimelineRecord]):
         if self.size_bytes <= size_bytes_max:
             return
         while len(self.order) > 1 and self.size_bytes > size_bytes_max // 2:
-            self._drop(self.order[-1])
+            self.size_bytes -= len(self.contents.pop(self.order.pop())) + RECORD_OVERHEAD_BYTES
         if self.order:
             self.read_to = self.order[-1]
 
