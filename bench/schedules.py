@@ -16,13 +16,16 @@ import sys
 import time
 from pathlib import Path
 
+import psutil
+
 from logcluster.client.client import Client
 from logcluster.testing import Cluster
 
 MIB = 1024 * 1024
 DAY_MS = 24 * 60 * 60 * 1000
 CHUNK = 10_000
-SETTLE_S = 15
+STORE_LAG_S = 1
+"""The state stores are written after the acknowledgement, and their work counts too."""
 LEAD_MS = 5_000
 """Between the end of scheduling and the first record that is due."""
 
@@ -34,6 +37,12 @@ def resident_bytes(cluster: Cluster) -> dict[int, int]:
         fields = Path(f"/proc/{cluster.pid(broker_id)}/status").read_text(encoding="utf-8").splitlines()
         found[broker_id] = next(int(line.split()[1]) * 1024 for line in fields if line.startswith("VmRSS"))
     return found
+
+
+def spent_s(cluster: Cluster) -> tuple[float, float]:
+    """Processor time so far: of all brokers, and of this process."""
+    brokers = [psutil.Process(cluster.pid(broker_id)).cpu_times() for broker_id in cluster.broker_ids]
+    return sum(times.user + times.system for times in brokers), time.process_time()
 
 
 async def schedule(client: Client, times_ms: list[int], value: bytes) -> float:
@@ -69,12 +78,18 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
         )
         now_ms = int(time.time() * 1000)
         await schedule(client, [now_ms + DAY_MS] * 1_000, value)
-        await asyncio.sleep(SETTLE_S)
+        await asyncio.sleep(options.settle_seconds)
         before = resident_bytes(cluster)
         now_ms = int(time.time() * 1000)
+        spent_before = spent_s(cluster)
         seconds = await schedule(client, [now_ms + DAY_MS + number for number in range(options.pending)], value)
         peak = resident_bytes(cluster)
-        await asyncio.sleep(SETTLE_S)
+        await asyncio.sleep(STORE_LAG_S)
+        spent = zip(("brokers", "client"), spent_before, spent_s(cluster), strict=True)
+        cost_us = {
+            name: round(1e6 * (end - start) / options.pending, 1) for name, start, end in spent if options.pending
+        }
+        await asyncio.sleep(options.settle_seconds)
         after = resident_bytes(cluster)
         count = options.rate * options.seconds
         first_ms = int(time.time() * 1000) + LEAD_MS + 1000 * count // 5_000
@@ -84,6 +99,7 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
     return {
         "options": vars(options),
         "scheduled_per_s": round(options.pending / seconds) if options.pending else None,
+        "processor_us_per_record": cost_us,
         "memory_mib": {key: round((after[key] - before[key]) / MIB, 1) for key in before},
         "memory_peak_mib": {key: round((peak[key] - before[key]) / MIB, 1) for key in before},
         "late_ms": {
@@ -103,6 +119,7 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=12)
     parser.add_argument("--brokers", type=int, default=3)
     parser.add_argument("--value-bytes", type=int, default=100)
+    parser.add_argument("--settle-seconds", type=float, default=15, help="the pause before memory is measured")
     print(json.dumps(asyncio.run(run(parser.parse_args())), indent=2))
 
 
