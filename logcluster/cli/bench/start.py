@@ -41,6 +41,16 @@ def _process_ms(source: str) -> float:
     return round(best, 1)
 
 
+def _wakeups(target: Target) -> list[int]:
+    """How often the event loop of each broker has waited; nothing for an external cluster."""
+    cluster = target.cluster
+    if cluster is None:
+        return []
+    import psutil  # only brokers depend on it
+
+    return [psutil.Process(cluster.pid(broker_id)).num_ctx_switches().voluntary for broker_id in cluster.broker_ids]
+
+
 async def idle_once(target: Target, *, seconds: float, large: int = LARGE_TOPIC_PARTITIONS) -> Figures:
     """Measure memory without topics, CPU time with 200 idle partitions, and the time to create a large topic."""
     clock = SystemClock()
@@ -51,6 +61,7 @@ async def idle_once(target: Target, *, seconds: float, large: int = LARGE_TOPIC_
     async with target.client() as client:
         await client.admin.create_topic("bench-idle", partitions=IDLE_PARTITIONS, replication_factor=3)
         await clock.sleep_ms(2_000)
+        wakeups = _wakeups(target)
         before, start_ns = target.server_usage(), perf_counter_ns()
         await clock.sleep_ms(int(seconds * 1000))
         elapsed_s = (perf_counter_ns() - start_ns) / 1e9
@@ -59,6 +70,8 @@ async def idle_once(target: Target, *, seconds: float, large: int = LARGE_TOPIC_
             used_s = after["broker_cpu_s"] - before["broker_cpu_s"]
             figures["idle_partitions"] = IDLE_PARTITIONS
             figures["idle_cpu_percent_all_brokers"] = round(100 * used_s / elapsed_s, 2)
+            rates = [(now - then) / elapsed_s for then, now in zip(wakeups, _wakeups(target), strict=True)]
+            figures["idle_wakeups_per_s_min"], figures["idle_wakeups_per_s_max"] = round(min(rates)), round(max(rates))
         start_ns = perf_counter_ns()
         await client.admin.create_topic("bench-large", partitions=large, replication_factor=3, timeout_ms=120_000)
         figures["large_topic_partitions"] = large
