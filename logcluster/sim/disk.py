@@ -172,6 +172,10 @@ class SimulatedFile:
         self._disk.check_fault(operation, self.path)
 
     def _change(self, operation: _FileOperation) -> None:
+        if isinstance(operation, _Write):
+            self._disk.before_change("write", self.path)
+        elif operation.size_bytes != len(self._node.volatile):
+            self._disk.before_change("resize", self.path)
         self._node.change(operation)
         self._node.modified_ms = self._disk.now_ms()
 
@@ -197,6 +201,8 @@ class SimulatedFile:
             if error.errno != errno.EBADF:
                 self._node.pending.clear()
             raise
+        if self._node.pending:
+            self._disk.before_change("sync", self.path)
         self._node.sync()
 
     def truncate(self, size_bytes: int) -> None:
@@ -247,6 +253,8 @@ class SimulatedDisk:
         capacity_bytes: the size beyond which writes fail with ENOSPC, or None for no limit.
 
     Attributes:
+        before_change: called with the name and path of each operation that is about to change contents or names, or to
+            make a change durable. It may raise to prevent the operation.
         now_ms: the wall clock of the machine.
         tear_probability: the probability that an unsynced write which survives a power loss is only partly kept.
     """
@@ -255,6 +263,7 @@ class SimulatedDisk:
         self.capacity_bytes = capacity_bytes
         self.now_ms: Callable[[], int] = lambda: EPOCH_MS
         self.tear_probability = TEAR_PROBABILITY_DEFAULT
+        self.before_change: Callable[[str, str], None] = lambda _operation, _path: None
         self.incarnation = 0
         self.locks: dict[str, SimulatedLock] = {}
         self.counters = DiskCounters()
@@ -271,6 +280,7 @@ class SimulatedDisk:
         if node is None:
             if not create:
                 raise _not_found(path)
+            self.before_change("create", path)
             node = _FileNode()
             node.modified_ms = self.now_ms()
             directory.change({name: node})
@@ -293,6 +303,7 @@ class SimulatedDisk:
         for name in _parts(path):
             node = directory.volatile.get(name)
             if node is None:
+                self.before_change("make_dir", path)
                 node = _DirectoryNode()
                 directory.change({name: node})
             if isinstance(node, _FileNode):
@@ -312,6 +323,7 @@ class SimulatedDisk:
         if isinstance(target, _DirectoryNode) and target.volatile:
             raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), new)
         if old_name != new_name:
+            self.before_change("rename", old)
             directory.change({old_name: None, new_name: node})
 
     def remove(self, path: str) -> None:
@@ -322,6 +334,7 @@ class SimulatedDisk:
             raise _not_found(path)
         if isinstance(node, _DirectoryNode):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
+        self.before_change("remove", path)
         directory.change({name: None})
 
     def remove_tree(self, path: str) -> None:
@@ -329,6 +342,7 @@ class SimulatedDisk:
         if not self.exists(path):
             return
         directory, name = self._parent(path)
+        self.before_change("remove_tree", path)
         directory.change({name: None})
 
     def modified_ms(self, path: str) -> int:
@@ -339,7 +353,10 @@ class SimulatedDisk:
 
     def sync_dir(self, path: str) -> None:
         self.check_fault("sync_dir", path)
-        self._directory(path).sync()
+        directory = self._directory(path)
+        if directory.pending:
+            self.before_change("sync_dir", path)
+        directory.sync()
 
     def free_bytes(self, path: str) -> int:
         del path

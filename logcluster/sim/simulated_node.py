@@ -233,7 +233,7 @@ class SimulatedNode:
 
     def _build(self, process: Process) -> Node:
         def open_store(path: str) -> KeyValueStore:
-            return StoreHandle(self._store(path.rpartition("/")[2]), self.disk)
+            return StoreHandle(self._store(path.rpartition("/")[2]), self.disk, path)
 
         open_objects = self._world.open_object_store
         return Node(

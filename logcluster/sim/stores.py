@@ -69,7 +69,8 @@ def _fail(answer: asyncio.Future[Result], error: Exception) -> None:
 class StoreHandle:
     """A `KeyValueStore` opened by one incarnation of a node. A crash of the disk invalidates it."""
 
-    def __init__(self, store: MemoryKeyValueStore, disk: SimulatedDisk) -> None:
+    def __init__(self, store: MemoryKeyValueStore, disk: SimulatedDisk, path: str = "") -> None:
+        self._path = path
         self._store = store
         self._disk = disk
         self._incarnation = disk.incarnation
@@ -85,6 +86,7 @@ class StoreHandle:
 
     def write(self, batch: Batch, *, sync: bool) -> None:
         self._check()
+        self._disk.before_change("store_write", self._path)
         self._store.write(batch, sync=sync)
 
     def close(self) -> None:
