@@ -332,11 +332,16 @@ class PartitionLog:
         self._history.truncate_from_end(self.log_end_offset + 1)
         return DiskFull(f"the disk of {self._log_directory} is full", path=self._log_directory)
 
-    def append_across_start(self, data: bytes, headers: Sequence[BatchHeader], *, now_ms: int | None = None) -> None:
+    def append_across_start(
+        self, data: bytes, headers: Sequence[BatchHeader], *, now_ms: int | None = None, producers: bytes = b""
+    ) -> None:
         """Append to a log without data, beginning with the batch that holds the log start but begins below it.
 
         The files begin with that batch, the log where it did: what was deleted stays hidden (KAFKA-6975). Blocks on the
         disk. A crash in between leaves an empty log, or one that starts with the batch.
+
+        Args:
+            producers: the snapshot of the producer state below the first batch, if there is any.
 
         Raises:
             StorageFailure: as `append`.
@@ -351,7 +356,7 @@ class PartitionLog:
             log=repr(self),
         )
         probe("storage.log.begins_inside_batch")
-        self.truncate_fully_and_start_at(first.base_offset)
+        self.truncate_fully_and_start_at(first.base_offset, producers)
         self.append(data, headers, allow_gap=True, now_ms=now_ms)
         self.advance_log_start(start_offset)
 
@@ -463,8 +468,11 @@ class PartitionLog:
         self._truncate(end, cut)
         return self.log_end_offset
 
-    def truncate_fully_and_start_at(self, offset: int) -> None:
+    def truncate_fully_and_start_at(self, offset: int, producers: bytes = b"") -> None:
         """Drop everything; the log starts and ends at `offset`, durably. Blocks on the disk.
+
+        Args:
+            producers: the snapshot of the producer state below `offset`, if there is any.
 
         Raises: StorageFailure, as `truncate_to`.
         """
@@ -477,6 +485,10 @@ class PartitionLog:
             self.files.remove_newest(self._segments.segments)
             failpoint("storage.log.restart.before_create")
             self._snapshots.remove_above(-1)
+            if producers:  # before the segment, without which recovery discards the snapshot and starts at 0
+                self.files.make_directory()
+                self._snapshots.write(offset, producers)
+                self._snapshots.sync(offset)
             self._history.truncate_from_end(0)
             self.files.add_segment(offset).open_for_append().sync()
             self.log_start_offset = offset
@@ -526,8 +538,11 @@ class PartitionLog:
         retention_ms: int | None,
         retention_bytes: int | None,
         release: Release | None = None,
+        only_hide: bool = False,
     ) -> list[DeletedSegment]:
         """Delete the oldest segments as `count_deletable` says; the files are renamed, see `take_trash`.
+
+        With `only_hide`, the segments are closed and the log start moves past them. A later call deletes them.
 
         Raises: as `truncate_to`."""
         self._health.check_usable()
@@ -546,11 +561,14 @@ class PartitionLog:
         if count == 0:
             return []
         doomed = segments[:count]
+        if only_hide:
+            self.advance_log_start(doomed[-1].next_offset)
+            self.close_hidden_segments(high_watermark)
+            return []
 
         def delete() -> None:
             if count == len(segments):
-                probe("storage.retention.rolled_active")
-                self._roll(segments[-1])
+                self._roll_for_retention(segments[-1])
             probe("storage.retention.deleted_segments")
             self.files.remove_oldest(doomed)
             self.advance_log_start(doomed[-1].next_offset)
@@ -572,8 +590,12 @@ class PartitionLog:
             return None
         if last is segments[-1]:
             with self._segments.changing_files():
-                self._health.on_disk(lambda: self._roll(last))
+                self._health.on_disk(lambda: self._roll_for_retention(last))
         return last.next_offset
+
+    def _roll_for_retention(self, active: Segment) -> None:
+        probe("storage.retention.rolled_active")
+        self._roll(active)
 
     def take_trash(self) -> list[str]:
         """Paths of renamed files that nobody has removed yet; they are the caller's to remove."""

@@ -111,10 +111,14 @@ class LogFiles:
             self._first_segment = FirstSegment(partial(self._create_first, base_offset), reserved_bytes=reserved_bytes)
         return self._first_segment
 
-    def _create_first(self, base_offset: int) -> Segment:
+    def make_directory(self) -> None:
+        """Create the partition's directory, unless it exists."""
         self._filesystem.make_dir(self._directories[0])
         failpoint("storage.log.create.after_make_dir")
         note_topic_name(self._filesystem, self._directories[0], self._metadata)
+
+    def _create_first(self, base_offset: int) -> Segment:
+        self.make_directory()
         return self._create_segment(base_offset)
 
     def _create_segment(self, base_offset: int) -> Segment:

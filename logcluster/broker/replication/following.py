@@ -130,10 +130,9 @@ class Following(Role[int]):
             log.leader_epochs.truncate_from_end(log.log_end_offset)
         wall_ms = replica.clock.now_ms()
         if headers[0].base_offset < log.log_end_offset:
-            log.append_across_start(data, headers, now_ms=wall_ms)
+            producers = replica.producers.encode_snapshot(headers[0].base_offset) if len(replica.producers) else b""
+            log.append_across_start(data, headers, now_ms=wall_ms, producers=producers)
             log.high_watermark = replica.high_watermark
-            if len(replica.producers):  # the snapshot from the leader was removed with the empty segment
-                replica.write_durable_snapshot(headers[0].base_offset)
         else:
             log.append(data, headers, allow_gap=True, now_ms=wall_ms)
         replica.replicated_record_count += sum([header.record_count for header in headers])

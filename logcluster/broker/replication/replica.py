@@ -254,17 +254,11 @@ class Replica:
         Raises:
             StorageFailure: the disk failed.
         """
-        self.log.truncate_fully_and_start_at(offset)
+        self.log.truncate_fully_and_start_at(offset, producers)
         self._after_truncation(offset)
         if producers:
             probe("producer.state.taken_from_leader")
             self.producers.load_snapshot(producers, now_ms=self.clock.monotonic_ms())
-            self.write_durable_snapshot(offset)
-
-    def write_durable_snapshot(self, offset: int) -> None:
-        """Store the producer state of a log that begins at `offset`. It is synced, because no batch can rebuild it."""
-        self.log.write_producer_snapshot(offset, self.producers.encode_snapshot(offset))
-        self.log.sync_producer_snapshot(offset)
 
     def _after_truncation(self, log_end_offset: int) -> None:
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)
@@ -284,7 +278,8 @@ class Replica:
             StorageFailure: the disk failed.
         """
         log = self.log
-        if clean and log.failure is None and len(self.producers) and not log.is_small:
+        # An empty log has a synced snapshot at its end, which an unsynced one must not replace.
+        if clean and log.failure is None and len(self.producers) and log.size_bytes and not log.is_small:
             failpoint("broker.close.before_producer_snapshot")
             log.write_producer_snapshot(log.log_end_offset, self.producers.encode_snapshot(log.log_end_offset))
         log.close(clean=clean and log.failure is None)

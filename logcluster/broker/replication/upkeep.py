@@ -171,16 +171,13 @@ class ReplicaUpkeep:
             partition = self._hosted.by_id.get(key)
             if partition is None or partition.log.failure is not None:
                 continue
-            if partition.replica.is_tiered:
-                with suppress(LogClusterError):  # the directory has stopped, and says so itself
-                    await self._delete_tiered_segments(partition.replica)
-            else:
-                self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
+            with suppress(LogClusterError):  # the directory has stopped, and says so itself
+                await self._delete_hidden_segments(partition.replica)
 
-    async def _delete_tiered_segments(self, replica: Replica) -> None:
-        """Delete the segments of a tiered partition that lie below its local start offset.
+    async def _delete_hidden_segments(self, replica: Replica) -> None:
+        """Delete the segments that lie below a log's start offset.
 
-        Their records stay readable, so a producer that repeats one must be recognized even after a power failure.
+        Their producer state is synced first, so that a retry is recognized even after a power failure.
         """
         log = replica.log
         end_offset = log.close_hidden_segments(replica.last_stable_offset)
@@ -190,8 +187,8 @@ class ReplicaUpkeep:
             replica.ensure_producer_snapshot(end_offset)
             await self._disk.run(partial(log.sync_producer_snapshot, end_offset))
         log.apply_retention(self._clock.now_ms(), high_watermark=end_offset, retention_ms=None, retention_bytes=None)
-        # A minute of uploaded segments could be many times the local retention.
-        self._trash.append((AT_ONCE, log.take_trash()))
+        if replica.is_tiered:  # a minute of uploaded segments could be many times the local retention
+            self._trash.append((AT_ONCE, log.take_trash()))
 
     async def look_at_space(self, now_ms: int) -> None:
         """Find out whether the disk has room, and make some when it is short."""
@@ -276,21 +273,24 @@ class ReplicaUpkeep:
         self._collect_trash(now_ms)
 
     def apply_retention_to(self, partition: Partition, *, wall_ms: int) -> None:
-        """Delete old segments of one partition. A tiered one is left to `_delete_tiered_segments`, in a later turn."""
+        """Delete old segments of one partition.
+
+        If it is tiered or has producer state, the files are left to `_delete_hidden_segments`, in a later turn.
+        """
         log = partition.log
         failpoint("replication.upkeep.before_retention")
-        if partition.replica.is_tiered:
-            if log.size_bytes and log.files.segments.segments[0].next_offset <= log.log_start_offset:
-                self.note_trimmed(partition.topic_id_partition)
-            return
-        with suppress(LogClusterError):  # the directory has stopped, and says so itself
-            log.apply_retention(
-                wall_ms,
-                high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
-                retention_ms=log.config.retention_ms,
-                retention_bytes=log.config.retention_bytes,
-                release=partial(self.released_offset, partition),
-            )
+        if not partition.replica.is_tiered:
+            with suppress(LogClusterError):  # the directory has stopped, and says so itself
+                log.apply_retention(
+                    wall_ms,
+                    high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
+                    retention_ms=log.config.retention_ms,
+                    retention_bytes=log.config.retention_bytes,
+                    release=partial(self.released_offset, partition),
+                    only_hide=len(partition.producers) > 0,
+                )
+        if log.size_bytes and log.files.segments.segments[0].next_offset <= log.log_start_offset:
+            self.note_trimmed(partition.topic_id_partition)
 
     def released_offset(self, partition: Partition, offset: int) -> int:
         """The offset below which retention may delete records now, given the one below which it wants to."""
