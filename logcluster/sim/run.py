@@ -222,7 +222,7 @@ def run_seed(options: RunOptions) -> RunResult:
     outsiders = [part for part in (mqtt, sqs) if part is not None]
     names = [name for part in outsiders for name in part.clients()]
     injector = Injector(world, plan, allowed, lambda: workload.clients() + names, world.stream("faults"))
-    invariants = Invariants(world, on_finding=lambda finding: _stop(world, parts.findings, finding))
+    invariants = Invariants(world, on_finding=lambda finding: stop_at(world, parts.findings, finding))
     routing = RoutingWorkload(world, workload.ledger, plan) if _needs(options, "routing") else None
     parts = _Parts(world, plan, workload, recorder, injector, invariants, routing, mqtt, sqs)
     world.observers.append(invariants)
@@ -242,7 +242,7 @@ def run_seed(options: RunOptions) -> RunResult:
                 stack.enter_context(part.lowered())
         stack.enter_context(invariants.counting())
         stack.enter_context(workload.listening())
-        if _drive(world, lambda: _phases(parts, options.mode), parts.findings):
+        if drive(world, lambda: _phases(parts, options.mode), parts.findings):
             _judge(parts, options)
     return RunResult(
         seed=options.seed,
@@ -268,11 +268,11 @@ def _run_standby(options: RunOptions) -> RunResult:
     findings: list[Finding] = []
     world_options, story = _draw_world(options), Story.draw(options.seed, options.duration_ms)
     plan = options.plan or story.plan(lambda stream: _draw_plan(options, stream))
-    drill = Drill(options.seed, world_options, story, plan, lambda finding: _stop(world, findings, finding))
+    drill = Drill(options.seed, world_options, story, plan, lambda finding: stop_at(world, findings, finding))
     world: World = drill.world
     ablated = contextlib.nullcontext() if options.ablation is None else ablations.apply(options.ablation)
     with captured(world) as log, probes.counting() as hits, ablated, drill.hooked():
-        _drive(world, drill.run, findings)
+        drive(world, drill.run, findings)
     return RunResult(
         seed=options.seed,
         findings=tuple(findings[:FINDINGS_MAX]),
@@ -366,7 +366,7 @@ def _draw_plan(options: RunOptions, stream: str = "plan") -> Plan:
     return draw_plan(rng, brokers=options.brokers, duration_ms=options.duration_ms, mode=options.mode)
 
 
-def _drive(world: World, phases: Callable[[], Coroutine[Any, Any, None]], findings: list[Finding]) -> bool:
+def drive(world: World, phases: Callable[[], Coroutine[Any, Any, None]], findings: list[Finding]) -> bool:
     """Run the world, and return whether it reached its end. What ends it early becomes a finding."""
     try:
         world.run(phases, time_ms_max=VIRTUAL_MS_MAX)
@@ -447,7 +447,7 @@ async def _converge(parts: _Parts, excused: frozenset[str]) -> None:
     world = parts.world
 
     def missing() -> list[str]:
-        return _not_converged(world, excused)
+        return not_converged(world, excused)
 
     deadline_ms = world.now_ms + CONVERGENCE_TIMEOUT_MS
     while missing():
@@ -458,7 +458,8 @@ async def _converge(parts: _Parts, excused: frozenset[str]) -> None:
         await world.sleep_ms(50)
 
 
-def _not_converged(world: World, excused: frozenset[str]) -> list[str]:
+def not_converged(world: World, excused: frozenset[str]) -> list[str]:
+    """The brokers and partitions that have not recovered yet, except those of the excused topics."""
     members = [world.nodes[node_id] for node_id in ClusterView(world).member_ids()]
     inactive = [f"{node.name} is {node.state}" for node in members if not node.is_active]
     if inactive:
@@ -490,7 +491,7 @@ def _judge(parts: _Parts, options: RunOptions) -> None:
         parts.findings.append(Finding(anomaly.name, detail, parts.world.now_ms, "history"))
 
 
-def _stop(world: World, findings: list[Finding], finding: Finding) -> None:
+def stop_at(world: World, findings: list[Finding], finding: Finding) -> None:
     """A run ends at the first broken invariant."""
     findings.append(finding)
     world.timeline.note("finding", name=finding.name, detail=finding.detail)

@@ -54,11 +54,15 @@ def _say(answers: Any, message: dict[str, Any]) -> None:
 
 
 def run_job(job: dict[str, Any]) -> dict[str, Any]:
-    """Run a job of any kind: a seed of the cluster or of a core, or a scenario."""
+    """Run a job of any kind: a seed of the cluster or of a core, a scenario, or crash points."""
     if job["kind"] == CLUSTER_KIND:
         return run_cluster(job)
     if job["kind"] == "scenario":
         return run_scenario(job)
+    if job["kind"] == "crash-points":
+        from logcluster.sim.crash_points.sweep import run_job as run_crash_points
+
+        return run_crash_points(job)
     return run_core(job)
 
 

@@ -29,6 +29,7 @@ NOTE_EVERY_MS: Final = 60_000
 CATALOGUES: Final[Mapping[str, tuple[str, str]]] = {
     "ablations": ("logcluster.sim.ablations", "ABLATIONS"),
     "anomalies": ("logcluster.check.checker", "rules"),
+    "crash-scripts": ("logcluster.sim.crash_points.scripts", "SCRIPTS"),
     "dormant-ablations": ("logcluster.sim.ablations", "DORMANT"),
     "failpoints": ("logcluster.runtime.failpoints", "FAILPOINTS"),
     "faults": ("logcluster.sim.faults.kinds", "KINDS"),

@@ -35,6 +35,7 @@ SAVE_DEFAULT: Final = Path("sim-failures")
 SEED_MAX: Final = 2**63 - 1
 SEEDS_MAX: Final = 1_000_000
 """In one campaign, whose reports stay in memory."""
+CRASH_SEEDS: Final = "1..2"
 _RANGE: Final = re.compile(r"(\d+)\.\.(\d+)")
 
 
@@ -50,6 +51,7 @@ class Catalogue(StrEnum):
 
     ABLATIONS = "ablations"
     ANOMALIES = "anomalies"
+    CRASH_SCRIPTS = "crash-scripts"
     DORMANT_ABLATIONS = "dormant-ablations"
     FAILPOINTS = "failpoints"
     FAULTS = "faults"
@@ -450,6 +452,57 @@ def scenario(
             if row["detail"]:
                 note(f"{row['name']}: {row['detail']}")
     campaigns.exit_unless_passed(has_failures=not all(row["passed"] for row in rows), is_interrupted=is_interrupted)
+
+
+@command(
+    app,
+    "crash-points",
+    example="logcluster sim crash-points --shard 1/100\n"
+    "logcluster sim crash-points --count\n"
+    "logcluster sim crash-points --case retention/1/120/power-loss",
+)
+def crash_points(
+    settings: Settings,
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="SCRIPT...", help="Scripts to run. See `sim list crash-scripts`. [default: all]"),
+    ] = None,
+    shard: Annotated[
+        str | None, typer.Option("--shard", metavar="K/N", help="Run part K of N equal parts; K starts at 1.")
+    ] = None,
+    seeds: Annotated[
+        str | None,
+        typer.Option("--seeds", metavar="A..B", help=f"Run each script with these seeds. [default: {CRASH_SEEDS}]"),
+    ] = None,
+    count: Annotated[bool, typer.Option("--count", help="Count the cases instead of running them.")] = False,
+    case: Annotated[
+        str | None, typer.Option("--case", metavar="CASE", help="Replay one case, and show its trace.")
+    ] = None,
+    ablate: Annotated[
+        str | None, typer.Option("--ablate", metavar="NAME", help="Disable this safeguard. See `sim list ablations`.")
+    ] = None,
+    jobs: JobsOption = None,
+    keep_going: Annotated[bool, typer.Option("--keep-going", help="Continue after a case fails.")] = False,
+) -> None:
+    """Crash short cluster runs at every disk operation.
+
+    Each case kills a node or cuts the power at one operation, lets the cluster recover, and verifies it. Exits with
+    code 1 if any case fails.
+    """
+    if case is not None and (names or shard or seeds or count):
+        raise typer.BadParameter("--case cannot be combined with scripts, --shard, --seeds or --count")
+    numbers = seed_range(seeds or CRASH_SEEDS)
+    require_server_extra("logcluster sim")
+    from logcluster.cli.sim import crashes
+
+    if ablate is not None:
+        _check_names("ablations", [ablate])
+    if case is not None:
+        crashes.replay(settings, case, ablate)
+        return
+    part = crashes.parse_shard("1/1" if shard is None else shard)
+    planned = crashes.plan(names or [], numbers, part, ablation=ablate, only_count=count, keep_going=keep_going)
+    crashes.run(settings, planned, workers=jobs)
 
 
 @command(app, "cores", example="logcluster sim cores --seeds 1..2000 --kind raft")

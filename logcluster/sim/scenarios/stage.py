@@ -93,7 +93,7 @@ class Stage:
             ),
         )
         self.findings: list[Finding] = []
-        self._invariants = Invariants(self.world, on_finding=self.findings.append)
+        self._invariants = Invariants(self.world, on_finding=self.report)
         self.world.observers.append(self._invariants)
         self.world.on_unexpected = self._on_unexpected
         self._recorder = Recorder(lambda: int(self.world.loop.time() * 1e9))
@@ -140,7 +140,11 @@ class Stage:
 
     def find(self, name: str, detail: str, source: Source) -> None:
         """Note that something is wrong."""
-        self.findings.append(Finding(name, detail, self.world.now_ms, source))
+        self.report(Finding(name, detail, self.world.now_ms, source))
+
+    def report(self, finding: Finding) -> None:
+        """Record a finding."""
+        self.findings.append(finding)
 
     def expect(self, condition: bool, name: str, detail: str) -> None:
         """Note the finding `name` unless `condition` holds."""

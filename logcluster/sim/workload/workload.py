@@ -455,6 +455,16 @@ class Workload:
         Call before `stop`, after the faults. The other clients begin nothing new, nor do members whose instance id
         another one has: they would drive each other out for ever.
         """
+        self.wind_down()
+        deadline_ms = self.world.now_ms + timeout_ms
+        while missing := self._behind():
+            if self.world.now_ms >= deadline_ms:
+                return self._unfinished("group-behind", missing)
+            await self.world.sleep_ms(WAIT_INTERVAL_MS)
+        return []
+
+    def wind_down(self) -> None:
+        """Let members hurry to the end of their work, and the other clients begin nothing new."""
         self._is_calm = True
         self._pauses.end()
         self._turns.end()
@@ -467,12 +477,6 @@ class Workload:
                 actor.is_stopping = True
             if instance_id:
                 instance_ids.add(instance_id)
-        deadline_ms = self.world.now_ms + timeout_ms
-        while missing := self._behind():
-            if self.world.now_ms >= deadline_ms:
-                return self._unfinished("group-behind", missing)
-            await self.world.sleep_ms(WAIT_INTERVAL_MS)
-        return []
 
     def _behind(self) -> dict[str, str]:
         """Partitions that the group, or the chain, has not handled to their end."""
