@@ -10,6 +10,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import cycle
 from pathlib import Path
 
 import psutil
@@ -22,6 +23,13 @@ mqtt.prefetch = 1000
 mqtt.tcp_listen_options.backlog = 4096
 mqtt.tcp_listen_options.nodelay = true
 """
+STREAM_SETTINGS = """stream.listeners.tcp.1 = 127.0.0.1:{}
+stream.advertised_host = 127.0.0.1
+"""
+LOOPBACK_INETRC = """{hosts_file, ""}.
+{host, {127,0,0,1}, ["localhost", "%s"]}.
+{lookup, [file]}.
+"""
 
 
 def family(pids: Sequence[int]) -> list[psutil.Process]:
@@ -31,7 +39,9 @@ def family(pids: Sequence[int]) -> list[psutil.Process]:
 
 
 @contextmanager
-def running(command: Sequence[object], folder: Path, environment: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
+def running(
+    command: Sequence[object], folder: Path, environment: dict[str, str], *, stop_timeout_s: float = 5
+) -> Iterator[subprocess.Popen[bytes]]:
     """A process, which is stopped with all its descendants. Its output is shown if the block fails."""
     with tempfile.TemporaryFile() as log:
         process = subprocess.Popen(
@@ -47,7 +57,7 @@ def running(command: Sequence[object], folder: Path, environment: dict[str, str]
             members = family([process.pid]) if process.poll() is None else []
             process.terminate()
             with suppress(subprocess.TimeoutExpired):
-                process.wait(5)
+                process.wait(stop_timeout_s)
             for member in members:
                 with suppress(psutil.NoSuchProcess):
                     member.kill()
@@ -65,14 +75,20 @@ def wait_for_port(process: subprocess.Popen[bytes], port: int) -> None:
         with suppress(OSError), socket.create_connection(("127.0.0.1", port)):
             return
         time.sleep(0.1)
-    raise RuntimeError(f"{process.args} does not listen on port {port}")
+    raise RuntimeError(f"{process.args!r} does not listen on port {port}")
 
 
 @contextmanager
-def rabbitmq(prefix: Path, folder: Path, *, mqtt: bool = False) -> Iterator[tuple[list[str], list[int]]]:
-    """Three clustered nodes with a port mapper of their own; yields their AMQP or MQTT URLs, and their pids."""
-    epmd_port, *ports = free_ports(10)
-    served = ports[6:] if mqtt else ports[:RABBITMQ_NODES]
+def rabbitmq(
+    prefix: Path, folder: Path, *, mqtt: bool = False, streams: bool = False
+) -> Iterator[tuple[list[str], list[int]]]:
+    """Three clustered nodes with a port mapper of their own; yields their AMQP or MQTT URLs, and their pids.
+
+    With `streams`, the three URLs of the stream protocol follow the others.
+    """
+    epmd_port, *ports = free_ports(13)
+    served = ports[6:9] if mqtt else ports[:RABBITMQ_NODES]
+    stream_ports = ports[9:] if streams else []
     names = [f"bench{number}@localhost" for number in range(RABBITMQ_NODES)]
     common = {
         "PATH": f"{prefix}/bin:/usr/bin:/bin",
@@ -88,7 +104,13 @@ def rabbitmq(prefix: Path, folder: Path, *, mqtt: bool = False) -> Iterator[tupl
     cookie = folder / ".erlang.cookie"
     cookie.write_text(os.urandom(16).hex())
     cookie.chmod(0o400)
-    (folder / "plugins").write_text("[rabbitmq_mqtt]." if mqtt else "[].")
+    plugins = ["rabbitmq_mqtt"] * mqtt + ["rabbitmq_stream"] * streams
+    (folder / "plugins").write_text(f"[{','.join(plugins)}].")
+    if streams:
+        # Stream replicas would listen on all interfaces, and are reached by the machine's name.
+        (folder / "inetrc").write_text(LOOPBACK_INETRC % socket.gethostname().partition(".")[0])
+        common["ERL_INETRC"] = str(folder / "inetrc")
+        common["ERL_AFLAGS"] += " -kernel inet_default_listen_options [{bind_to_device,<<108,111>>}]"  # "lo"
     with ExitStack() as stack:
         epmd = [prefix / "bin/epmd", "-address", "127.0.0.1", "-port", epmd_port]
         wait_for_port(stack.enter_context(running(epmd, folder, common)), epmd_port)
@@ -100,6 +122,7 @@ def rabbitmq(prefix: Path, folder: Path, *, mqtt: bool = False) -> Iterator[tupl
                 "cluster_formation.peer_discovery_backend = classic_config\n"
                 + "".join(f"cluster_formation.classic_config.nodes.{at} = {one}\n" for at, one in enumerate(names, 1))
                 + (f"mqtt.listeners.tcp.1 = 127.0.0.1:{served[number]}\n{MQTT_SETTINGS}" if mqtt else "")
+                + (STREAM_SETTINGS.format(stream_ports[number]) if streams else "")
             )
             own = {
                 "RABBITMQ_NODENAME": name,
@@ -110,8 +133,9 @@ def rabbitmq(prefix: Path, folder: Path, *, mqtt: bool = False) -> Iterator[tupl
                 "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"),
             }
             server = [prefix / "lib/rabbitmq/sbin/rabbitmq-server"]
-            nodes.append(stack.enter_context(running(server, folder, common | own)))
-        for node, port in zip(nodes, served, strict=True):
+            nodes.append(stack.enter_context(running(server, folder, common | own, stop_timeout_s=0)))
+        for node, port in zip(cycle(nodes), served + stream_ports):
             wait_for_port(node, port)
         url = "mqtt://127.0.0.1:{}" if mqtt else "amqp://guest:guest@127.0.0.1:{}/%2F"
-        yield [url.format(port) for port in served], [node.pid for node in nodes]
+        stream_urls = [f"rabbitmq-stream://guest:guest@127.0.0.1:{port}/%2f" for port in stream_ports]
+        yield [url.format(port) for port in served] + stream_urls, [node.pid for node in nodes]
