@@ -218,6 +218,11 @@ class LinkQueue:
         self.size_bytes = 0
         self._arm()
 
+    def close(self) -> None:
+        """Forget the connection too, so that no reference cycle keeps it."""
+        self.clear()
+        self._deliver, self._on_change = lambda _chunk: None, lambda: None
+
     def _arm(self) -> None:
         if self._timer is not None:
             self._timer.cancel()

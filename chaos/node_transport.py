@@ -145,9 +145,13 @@ class LinkTransport(asyncio.Transport):
     def real_lost(self, error: Exception | None) -> None:
         """The socket is gone."""
         self._links.remove(self)
-        self.outbound.clear()
+        self.outbound.close()
+        self.inbound.close()
         self._is_closing = True
         self._tell_lost(self._reset_error or error)
+        # As asyncio's transports do. A cycle would keep the buffers, and the soak would blame the broker.
+        self._reset_error = None
+        del self._inner
 
     # -- inside -----------------------------------------------------------------------------------------------------
 

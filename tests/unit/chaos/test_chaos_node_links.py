@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
 import socket
 import time
+import weakref
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
@@ -224,6 +226,19 @@ async def test_a_reset_ends_the_connections_of_one_link_once(brokers: list[Broke
     mine.transport.write(b"again")
     await theirs.wait(lambda: theirs.heard == b"again")
     mine.transport.close()
+
+
+async def test_a_closed_connection_is_freed_without_the_garbage_collector(brokers: list[Broker]) -> None:
+    gc.disable()
+    try:
+        mine, theirs = await brokers[0].connect(brokers[1])
+        mine.transport.close()
+        await theirs.wait(lambda: theirs.is_lost)
+        references = weakref.ref(mine), weakref.ref(mine.transport)
+        del mine
+        assert [reference() for reference in references] == [None, None]
+    finally:
+        gc.enable()
 
 
 async def client_of(broker: Broker, port: int | None = None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
