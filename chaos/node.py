@@ -45,6 +45,7 @@ from logcluster.observability import logs
 from logcluster.runtime import failpoints, process
 from logcluster.runtime.clock import block_ms
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.runtime.old_garbage import collecting_old_garbage
 from logcluster.storage.kv_store import KeyValueStore, RocksKeyValueStore
 from logcluster.storage.posix_filesystem import PosixFilesystem
 
@@ -98,7 +99,8 @@ async def serve(config: NodeConfig, ports: HurtPorts) -> None:
         process.tune_garbage_collector()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, node.end)
-        await node.wait_ended()
+        async with collecting_old_garbage(ports.clock):
+            await node.wait_ended()
         log.info("shutting_down")
         await node.shut_down()
     log.info("stopped")

@@ -13,7 +13,8 @@ from logcluster.model.errors import LogClusterError
 from logcluster.node import Node
 from logcluster.observability import logs
 from logcluster.runtime import failpoints, process
-from logcluster.runtime.clock import block_ms
+from logcluster.runtime.clock import SystemClock, block_ms
+from logcluster.runtime.old_garbage import collecting_old_garbage
 from logcluster.runtime.open_files import within_open_files
 
 log = logs.get_logger("node")
@@ -37,7 +38,8 @@ async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None, wa
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, node.end)
         process.tune_garbage_collector()
-        await node.wait_ended()
+        async with collecting_old_garbage(SystemClock()):
+            await node.wait_ended()
         log.info("shutting_down")
         await node.shut_down()
     log.info("stopped")

@@ -1,0 +1,51 @@
+"""A serving node frees reference cycles that have reached the oldest generation."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import weakref
+from unittest.mock import AsyncMock, MagicMock
+
+import pytest
+
+from logcluster.node import program
+from logcluster.runtime import old_garbage
+
+
+class Connection:
+    def __init__(self) -> None:
+        self.cycle = self
+
+
+@pytest.mark.parametrize(("new_blocks", "is_freed"), [(0, True), (2 * old_garbage.NEW_BLOCKS_MAX, False)])
+async def test_old_cycles_are_freed_unless_the_heap_is_large(monkeypatch, new_blocks: int, is_freed: bool) -> None:
+    async def tick(_delay_ms: int) -> None:
+        await asyncio.sleep(0)
+
+    async def serving() -> None:
+        await tick(0)
+        _heap = [object() for _ in range(new_blocks)]
+        connection = Connection()
+        gc.collect()
+        reference = weakref.ref(connection)
+        del connection
+        for _ in range(3):
+            await tick(0)
+        assert (reference() is None) == is_freed
+
+    node = MagicMock(wait_ended=serving, shut_down=AsyncMock())
+    monkeypatch.setattr(program, "Node", lambda *_, **__: node)
+    monkeypatch.setattr(program, "SystemClock", lambda: MagicMock(sleep_ms=tick, monotonic_ms=int))
+    monkeypatch.setattr(program.process, "tune_garbage_collector", lambda: None)
+    monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", lambda *_: None)
+    await program.serve(MagicMock())
+    node.shut_down.assert_awaited_once()
+
+
+async def test_longer_pauses_come_less_often() -> None:
+    clock = MagicMock(sleep_ms=AsyncMock(side_effect=[None, None, None, EOFError]))
+    clock.monotonic_ms.side_effect = [0, 1, 0, 40, 0, 9_000]
+    with pytest.raises(EOFError):
+        await old_garbage.collect_periodically(clock)
+    assert [call.args[0] for call in clock.sleep_ms.await_args_list] == [30_000, 30_000, 80_000, 120_000]
