@@ -14,7 +14,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import psutil
 
@@ -30,6 +30,10 @@ TIMEOUT_FACTOR: Final = 6
 PR_SET_CHILD_SUBREAPER: Final = 36
 IGNORED_VARIABLES: Final = ("PYTEST_ADDOPTS", "TESTS", "AMQP_PORT", "LOGCLUSTER_PURE", "LOGCLUSTER_REWRITE_GOLDEN")
 """They would change what a part tests."""
+
+
+def _children(*, recursive: bool) -> list[Any]:
+    return list(psutil.Process().children(recursive))  # type: ignore[no-untyped-call]
 
 
 class Attempt:
@@ -141,7 +145,7 @@ class Runner:
         """Sleep, and reap adopted processes: tests wait for them to disappear."""
         time.sleep(POLL_S)
         own = {attempt.process.pid for attempt in self._running if attempt.process}
-        for child in psutil.Process().children():
+        for child in _children(recursive=False):
             if child.pid not in own:
                 with suppress(ChildProcessError):
                     os.waitpid(child.pid, os.WNOHANG)
@@ -157,7 +161,7 @@ class Runner:
             process.wait()
         self._running.remove(attempt)
         # While another part runs, an adopted process may belong to it.
-        while not self._running and (strays := psutil.Process().children(recursive=True)):
+        while not self._running and (strays := _children(recursive=True)):
             for stray in strays:
                 with suppress(psutil.NoSuchProcess):
                     stray.kill()

@@ -45,7 +45,7 @@ def pytest_results(_log: str, scratch: Path) -> Coverage:
         else:
             figures["skipped tests"] += 1
             if skip.get("message") != INAPPLICABLE:
-                omitted.add(case.get("classname") or case.get("name", ""))
+                omitted.add(case.get("classname") or case.attrib["name"])
     return Coverage(figures, sorted(omitted))
 
 
