@@ -126,6 +126,7 @@ nav:
           - reference/python/testing.md
           - reference/python/tracing.md
           - reference/python/worker.md
+      - reference/grpc.md
       - reference/kafka-compatibility.md
       - reference/amqp-compatibility.md
       - reference/mqtt-compatibility.md
