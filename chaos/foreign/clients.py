@@ -17,12 +17,23 @@ from types import MappingProxyType
 from typing import Final
 
 HERE: Final = Path(__file__).parent
+ROOT: Final = HERE.parents[1]
+BUILD_OUTPUTS: Final = frozenset({"node_modules", "target", "build", "dist"})
 BUILT: Final = Path(sys.prefix) / "foreign-clients"
 BUILD_TIMEOUT_S: Final = 600
 
 
 class Unavailable(Exception):
     """The client cannot be used on this machine; says why."""
+
+
+class BuildFailed(Unavailable):
+    """A step of the build failed; `output` is all that it printed."""
+
+    def __init__(self, step: Sequence[str], output: str) -> None:
+        lines = output.strip().splitlines() or ["no output"]
+        super().__init__(f"`{' '.join(step[:2])}` failed: {lines[-1]}")
+        self.output = output
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +45,7 @@ class ForeignKind:
         steps: what makes the program, in a copy of its sources; none: there is nothing to make.
         command: how it is started, given the directory of what was made.
         protocols: of groups.
+        folders: the sources, relative to the repository, whose layout the copy keeps; none: the folder `name` here.
     """
 
     name: str
@@ -41,6 +53,7 @@ class ForeignKind:
     tools: tuple[str, ...] = ()
     steps: tuple[Sequence[str], ...] = ()
     protocols: tuple[str, ...] = ("classic",)
+    folders: tuple[str, ...] = ()
 
     def make(self) -> Sequence[str]:
         """The command that starts the program; makes it first where necessary.
@@ -53,23 +66,33 @@ class ForeignKind:
                 raise Unavailable(f"{tool} is not installed")
         return self.command(self._build() if self.steps else HERE)
 
+    def _sources(self) -> dict[Path, bytes]:
+        base = ROOT if self.folders else HERE / self.name
+        return {
+            path.relative_to(base): path.read_bytes()
+            for folder in self.folders or (".",)
+            for path in sorted((base / folder).rglob("*"))
+            if BUILD_OUTPUTS.isdisjoint(path.relative_to(base).parts) and path.is_file()
+        }
+
     def _build(self) -> Path:
-        sources = sorted(path for path in (HERE / self.name).iterdir() if path.is_file())
-        digest = hashlib.sha256(b"\0".join(path.name.encode() + path.read_bytes() for path in sources))
+        sources = self._sources()
+        digest = hashlib.sha256(b"\0".join(bytes(path) + content for path, content in sources.items()))
         built = BUILT / f"{self.name}-{digest.hexdigest()[:16]}"
         if built.exists():
             return built
         BUILT.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=BUILT) as directory:
             place = Path(directory) / self.name
-            shutil.copytree(HERE / self.name, place)
+            for path, content in sources.items():
+                (place / path).parent.mkdir(parents=True, exist_ok=True)
+                (place / path).write_bytes(content)
             for step in self.steps:
                 done = subprocess.run(
                     step, cwd=place, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S, check=False
                 )
                 if done.returncode != 0:
-                    said = (done.stdout + done.stderr).strip().splitlines() or ["no output"]
-                    raise Unavailable(f"`{' '.join(step[:2])}` failed: {said[-1]}")
+                    raise BuildFailed(step, done.stdout + done.stderr)
             if not built.exists():
                 place.rename(built)
         return built

@@ -1,166 +1,171 @@
-// A complete client in Go: it finds the leaders, writes typed records, and reads them back.
+// Writes numbered records with ProduceStream while it reads them back with FetchStream. If the leader fails, both
+// continue on the new one, and no record is lost, duplicated or reordered. It must be the topic's only producer.
 //
-// It uses only the stubs generated from proto/ (see ./generate). Brokers accept typed records as well as record
-// batches, so no batch codec is needed.
-//
-//	go run . 127.0.0.1:7070 flights
+//	go run . 127.0.0.1:7070 flights [COUNT]
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"log"
 	"os"
-	"time"
+	"strconv"
+	"strings"
+	"sync"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	pb "logcluster.example/clients/go/logclusterv1"
 )
 
-const recordCount = 10
+const (
+	batchRecords    = 5
+	batchesInFlight = 5 // the broker recognizes a retry of the last five batches
+	heartbeatMs     = 500
+)
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: client HOST:PORT TOPIC")
+	count, err := 10, error(nil)
+	if len(os.Args) == 4 {
+		count, err = strconv.Atoi(os.Args[3])
+	}
+	if len(os.Args) < 3 || len(os.Args) > 4 || err != nil || count < 1 {
+		fmt.Fprintln(os.Stderr, "usage: client HOST:PORT[,...] TOPIC [COUNT]")
 		os.Exit(2)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	if err := run(ctx, os.Args[1], os.Args[2]); err != nil {
+	c := cluster{addresses: strings.Split(os.Args[1], ","), topic: os.Args[2]}
+	exitOn(createTopic(&c))
+	start, err := endOffset(&c)
+	exitOn(err)
+	var both sync.WaitGroup
+	both.Go(func() { exitOn(produce(c, count)) })
+	both.Go(func() { exitOn(consume(c, start, count)) })
+	both.Wait()
+	fmt.Printf("wrote %d records from offset %d on\nread %d records\n", count, start, count)
+}
+
+func exitOn(err error) {
+	if err != nil {
 		log.Fatalf("failed: %v", err)
 	}
 }
 
-func run(ctx context.Context, bootstrap, topic string) error {
-	first, err := connect(bootstrap)
-	if err != nil {
-		return err
-	}
-	defer first.Close()
-	if err := createTopic(ctx, first, topic); err != nil {
-		return err
-	}
-	leader, err := connectLeader(ctx, first, topic, 0)
-	if err != nil {
-		return err
-	}
-	defer leader.Close()
-	data := pb.NewDataServiceClient(leader)
-	base, err := produce(ctx, data, topic)
-	if err != nil {
-		return err
-	}
-	return readBack(ctx, data, topic, base)
+func createTopic(c *cluster) error {
+	request := &pb.CreateTopicsRequest{Topics: []*pb.NewTopic{{Name: c.topic, Partitions: 1}}}
+	return c.onAnyBroker("create topic", func(ctx context.Context, broker *grpc.ClientConn, _ func()) error {
+		response, err := pb.NewAdminServiceClient(broker).CreateTopics(ctx, request)
+		if err != nil || response.Topics[0].Error.GetName() == "TopicAlreadyExists" {
+			return err
+		}
+		return errorOf(response.Topics[0].Error)
+	})
 }
 
-func connect(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+func endOffset(c *cluster) (offset int64, err error) {
+	latest := &pb.ListOffsetsPartition_Position{Position: pb.OffsetPosition_OFFSET_POSITION_LATEST}
+	request := &pb.ListOffsetsRequest{Partitions: []*pb.ListOffsetsPartition{{Topic: c.topic, Query: latest}}}
+	err = c.onLeader("list offsets", func(ctx context.Context, leader *grpc.ClientConn, _ func()) error {
+		response, err := pb.NewDataServiceClient(leader).ListOffsets(ctx, request)
+		if err != nil {
+			return err
+		}
+		offset = response.Partitions[0].GetOffset()
+		return errorOf(response.Partitions[0].Error)
+	})
+	return offset, err
 }
 
-func createTopic(ctx context.Context, connection *grpc.ClientConn, topic string) error {
-	response, err := pb.NewAdminServiceClient(connection).CreateTopics(ctx, &pb.CreateTopicsRequest{
-		Topics: []*pb.NewTopic{{Name: topic, Partitions: 1}},
+func produce(c cluster, count int) error {
+	var producer *pb.InitProducerIdResponse
+	err := c.onAnyBroker("init producer", func(ctx context.Context, broker *grpc.ClientConn, _ func()) (err error) {
+		producer, err = pb.NewDataServiceClient(broker).InitProducerId(ctx, &pb.InitProducerIdRequest{})
+		return err
 	})
 	if err != nil {
-		return fmt.Errorf("create topic: %w", err)
+		return err
 	}
-	const topicAlreadyExists = 36
-	if problem := response.Topics[0].Error; problem != nil && problem.Code != topicAlreadyExists {
-		return fmt.Errorf("create topic: %s: %s", problem.Name, problem.Message)
-	}
-	return nil
-}
-
-// connectLeader polls the metadata until the partition has a leader.
-func connectLeader(ctx context.Context, connection *grpc.ClientConn, topic string, partition int32) (*grpc.ClientConn, error) {
-	client := pb.NewMetadataServiceClient(connection)
-	for {
-		metadata, err := client.GetMetadata(ctx, &pb.GetMetadataRequest{Topics: []string{topic}})
+	acked := 0
+	return c.onLeader("produce", func(ctx context.Context, leader *grpc.ClientConn, alive func()) error {
+		stream, err := pb.NewDataServiceClient(leader).ProduceStream(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("metadata: %w", err)
+			return err
 		}
-		if address, ok := leaderAddress(metadata, partition); ok {
-			return connect(address)
-		}
-		select {
-		case <-ctx.Done():
-			return nil, errors.New("no leader in time")
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-}
-
-func leaderAddress(metadata *pb.GetMetadataResponse, partition int32) (string, bool) {
-	for _, topic := range metadata.Topics {
-		for _, candidate := range topic.Partitions {
-			if candidate.Partition != partition || candidate.LeaderId == nil {
-				continue
-			}
-			for _, broker := range metadata.Brokers {
-				if broker.BrokerId == *candidate.LeaderId {
-					return fmt.Sprintf("%s:%d", broker.Host, broker.GrpcPort), true
+		// Resend everything unacknowledged. The first batch goes alone, in case the leader does not know the producer.
+		for sent, window := acked, 1; acked < count; window = batchesInFlight {
+			for ; sent < min(count, acked+window*batchRecords); sent += batchRecords {
+				err := stream.Send(batch(c.topic, producer, sent, min(sent+batchRecords, count)))
+				if err != nil && err != io.EOF { // After io.EOF, Recv returns the cause.
+					return err
 				}
 			}
+			message, err := stream.Recv()
+			if err != nil {
+				return err
+			}
+			if err := errorOf(message.Response.Partitions[0].Error); err != nil {
+				return err
+			}
+			acked = min(acked+batchRecords, count)
+			fmt.Printf("acknowledged %d records\n", acked)
+			alive()
 		}
-	}
-	return "", false
+		return stream.CloseSend()
+	})
 }
 
-func produce(ctx context.Context, data pb.DataServiceClient, topic string) (int64, error) {
-	records := make([]*pb.Record, recordCount)
-	for number := range records {
-		records[number] = &pb.Record{
+// batch returns the same records and sequence on every retry.
+func batch(topic string, producer *pb.InitProducerIdResponse, first, end int) *pb.ProduceStreamRequest {
+	list := &pb.RecordList{Producer: &pb.ProducerSequence{
+		ProducerId:    producer.ProducerId,
+		ProducerEpoch: producer.ProducerEpoch,
+		BaseSequence:  int32(first),
+	}}
+	for number := first; number < end; number++ {
+		list.Records = append(list.Records, &pb.Record{
 			Key:     fmt.Appendf(nil, "key-%d", number),
 			Value:   fmt.Appendf(nil, `{"from": "go", "number": %d}`, number),
 			Headers: []*pb.Header{{Key: "language", Value: []byte("go")}},
-		}
+		})
 	}
-	response, err := data.Produce(ctx, &pb.ProduceRequest{
-		Acks: pb.Acks_ACKS_ALL,
-		Partitions: []*pb.PartitionProduce{{
-			Topic:   topic,
-			Payload: &pb.PartitionProduce_Records{Records: &pb.RecordList{Records: records}},
-		}},
-	})
-	if err != nil {
-		return 0, fmt.Errorf("produce: %w", err)
-	}
-	ack := response.Partitions[0]
-	if ack.Error != nil {
-		return 0, fmt.Errorf("produce: %s: %s", ack.Error.Name, ack.Error.Message)
-	}
-	fmt.Printf("wrote %d records from offset %d on\n", len(records), ack.BaseOffset)
-	return ack.BaseOffset, nil
+	return &pb.ProduceStreamRequest{Request: &pb.ProduceRequest{
+		Acks:       pb.Acks_ACKS_ALL,
+		Partitions: []*pb.PartitionProduce{{Topic: topic, Payload: &pb.PartitionProduce_Records{Records: list}}},
+	}}
 }
 
-func readBack(ctx context.Context, data pb.DataServiceClient, topic string, offset int64) error {
-	for read := 0; read < recordCount; {
-		response, err := data.Fetch(ctx, &pb.FetchRequest{
-			MaxWaitMs:  500,
+func consume(c cluster, offset int64, count int) error {
+	read := 0
+	return c.onLeader("fetch", func(ctx context.Context, leader *grpc.ClientConn, alive func()) error {
+		stream, err := pb.NewDataServiceClient(leader).FetchStream(ctx, &pb.FetchStreamRequest{Request: &pb.FetchRequest{
+			MaxWaitMs:  heartbeatMs,
 			MinBytes:   1,
 			Format:     pb.FetchFormat_FETCH_FORMAT_RECORDS,
-			Partitions: []*pb.FetchPartition{{Topic: topic, FetchOffset: offset}},
-		})
+			Partitions: []*pb.FetchPartition{{Topic: c.topic, FetchOffset: offset}},
+		}})
 		if err != nil {
-			return fmt.Errorf("fetch: %w", err)
+			return err
 		}
-		for _, partition := range response.Partitions {
-			if partition.Error != nil {
-				return fmt.Errorf("fetch: %s: %s", partition.Error.Name, partition.Error.Message)
+		for read < count {
+			message, err := stream.Recv()
+			if err != nil {
+				return err
 			}
-			for _, record := range partition.Records {
-				fmt.Printf("%d %s %s\n", record.Offset, record.Key, record.Value)
-				if want := fmt.Sprintf("key-%d", read); string(record.Key) != want {
-					return fmt.Errorf("offset %d has key %s, not %s", record.Offset, record.Key, want)
+			for _, partition := range message.Response.GetPartitions() {
+				if err := errorOf(partition.Error); err != nil {
+					return err
 				}
-				offset = record.Offset + 1
-				read++
+				for _, record := range partition.Records {
+					if want := fmt.Sprintf("key-%d", read); string(record.Key) != want {
+						return fmt.Errorf("offset %d has key %s, not %s", record.Offset, record.Key, want)
+					}
+					fmt.Printf("%d %s %s\n", record.Offset, record.Key, record.Value)
+					read++
+				}
+				offset = partition.NextOffset
 			}
+			alive()
 		}
-	}
-	fmt.Printf("read %d records\n", recordCount)
-	return nil
+		return nil
+	})
 }

@@ -1,9 +1,7 @@
-"""The examples run as they are printed, and a client in another language needs nothing but proto/."""
+"""The examples run as they are printed."""
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -14,7 +12,6 @@ from e2e_support import ROOT
 from logcluster.testing import SyncCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
-GO_CLIENT = ROOT / "examples" / "go"
 
 
 def run(command: list[str], directory: Path, *, timeout_s: float) -> subprocess.CompletedProcess[str]:
@@ -84,35 +81,3 @@ def test_workers_finish_every_job_although_work_fails_and_a_worker_and_a_broker_
     assert "lost=0 left=0" in finished.stdout
     tried_again = int(finished.stdout.rpartition("tried_again=")[2])
     assert tried_again >= 40, "as many as have failed on purpose"
-
-
-def go_binary(tmp_path: Path) -> Path:
-    """The Go client, built; skips when that is not possible here."""
-    go = shutil.which("go")
-    if go is None:
-        pytest.skip("no Go toolchain is installed")
-    binary = tmp_path / "client"
-    built = subprocess.run(
-        [go, "build", "-o", str(binary), "."],
-        cwd=GO_CLIENT,
-        env={**os.environ, "GOFLAGS": "-buildvcs=false -mod=readonly"},
-        capture_output=True,
-        text=True,
-        timeout=240,
-        check=False,
-    )
-    if built.returncode != 0 and any(word in built.stderr for word in ("dial tcp", "no such host", "toolchain not")):
-        pytest.skip(f"the Go modules cannot be fetched here: {built.stderr.strip().splitlines()[-1]}")
-    assert built.returncode == 0, built.stderr
-    return binary
-
-
-@pytest.mark.long
-def test_go_client_writes_typed_records_and_reads_them_back(cluster: SyncCluster, tmp_path: Path) -> None:
-    binary = go_binary(tmp_path)
-
-    finished = run([str(binary), cluster.bootstrap.split(",")[1], "from-go"], tmp_path, timeout_s=60)
-
-    assert finished.returncode == 0, finished.stderr
-    assert "wrote 10 records" in finished.stdout
-    assert "read 10 records" in finished.stdout

@@ -1,0 +1,24 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>logcluster</groupId>
+  <artifactId>example</artifactId>
+  <version>1-SNAPSHOT</version>
+  <properties>
+    <maven.compiler.release>17</maven.compiler.release>
+    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+  </properties>
+  <dependencies>
+    <dependency><groupId>logcluster</groupId><artifactId>logcluster-grpc</artifactId><version>1-SNAPSHOT</version></dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.14.1</version></plugin>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.8.1</version>
+        <configuration><outputDirectory>${project.build.directory}</outputDirectory></configuration>
+        <executions><execution><phase>package</phase><goals><goal>copy-dependencies</goal></goals></execution></executions>
+      </plugin>
+    </plugins>
+  </build>
+</project>
