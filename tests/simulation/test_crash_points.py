@@ -76,6 +76,7 @@ def test_a_shard_runs_the_cases_that_it_counts():
     "arguments",
     [
         "produce --ablate directory-sync",
+        pytest.param("produce --ablate recovery-checksum", marks=pytest.mark.long),
     ],
 )
 def test_a_missing_safeguard_fails_a_case_that_replays_exactly(arguments):
