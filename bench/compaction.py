@@ -41,7 +41,7 @@ METRIC = re.compile(r"^logcluster_compaction_(\w+?)(?:_total)? (\S+)$", re.MULTI
 
 def busy_s() -> float:
     """CPU time that all programs together have used, this one's left out."""
-    times = psutil.cpu_times()  # type: ignore[no-untyped-call]
+    times = psutil.cpu_times()
     busy = times.user + times.nice + times.system + times.irq + times.softirq + times.steal
     return float(busy - time.process_time())
 

@@ -38,7 +38,7 @@ async def record_memory(target: Target, path: Path, *, until_s: float) -> None:
             for broker in target.broker_ids:
                 if (pid := target.pid(broker)) is not None:
                     with suppress(psutil.NoSuchProcess):
-                        usage = psutil.Process(pid).memory_info()  # type: ignore[no-untyped-call]
+                        usage = psutil.Process(pid).memory_info()
                         size = usage.rss - usage.shared  # evicted pages of libraries would hide a leak
                         line = {"t_ns": time.monotonic_ns(), "broker": broker, "pid": pid, "resident_bytes": size}
                         file.write(json.dumps(line) + "\n")

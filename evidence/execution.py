@@ -33,7 +33,7 @@ IGNORED_VARIABLES: Final = ("PYTEST_ADDOPTS", "TESTS", "AMQP_PORT", "LOGCLUSTER_
 
 
 def _children(*, recursive: bool) -> list[Any]:
-    return list(psutil.Process().children(recursive))  # type: ignore[no-untyped-call]
+    return list(psutil.Process().children(recursive))
 
 
 class Attempt:

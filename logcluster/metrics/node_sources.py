@@ -63,7 +63,7 @@ def disk_source(directory: str) -> Source:
 
     def collect(sink: Sink) -> None:
         try:
-            usage = psutil.disk_usage(directory)  # type: ignore[no-untyped-call]  # psutil is not annotated
+            usage = psutil.disk_usage(directory)
         except OSError:
             return
         sink.put("logcluster_log_directory_free_bytes", usage.free)

@@ -36,7 +36,8 @@ class DataServices(Component):
 
     def __init__(self, context: NodeContext) -> None:
         self._fetch = context.fetch
-        self._servicer = DataServicer(
+        # `add_data_service` supplies the two streams on the gRPC port. On the lane they are UNIMPLEMENTED.
+        self._servicer = DataServicer(  # type: ignore[abstract]
             produce=context.produce,
             fetch=context.fetch,
             offsets=context.offsets,

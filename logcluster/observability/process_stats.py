@@ -16,7 +16,7 @@ class ProcessStats(NamedTuple):
     open_file_count: int
 
 
-_process = psutil.Process()  # type: ignore[no-untyped-call]  # psutil is not annotated
+_process = psutil.Process()
 
 
 def process_stats() -> ProcessStats:
@@ -27,5 +27,5 @@ def process_stats() -> ProcessStats:
             pid=_process.pid,
             resident_size_bytes=_process.memory_info().rss,
             cpu_time_ms=int((times.user + times.system) * 1000),
-            open_file_count=_process.num_fds(),  # type: ignore[no-untyped-call]  # as above
+            open_file_count=_process.num_fds(),
         )
