@@ -6,8 +6,8 @@ from functools import partial
 
 from logcluster.api.admin_service import AdminServicer
 from logcluster.api.controller_service import ControllerServicer
-from logcluster.api.data_service import DataServicer, serve_fetch_encoded
-from logcluster.api.data_streams import add_data_service
+from logcluster.api.data.service import DataServicer, serve_fetch_encoded
+from logcluster.api.data.streams import add_data_service
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.node_service import NodeServicer
 from logcluster.api.quorum_description import voters_of

@@ -9,7 +9,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
-from logcluster.api.data_service import DataServicer
+from logcluster.api.data.service import DataServicer
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.broker.metadata.loader import MetadataPublisher
 from logcluster.broker.metadata.producer_ids import ProducerIds

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 from data_plane_world import CONTEXT, World, raise_for
 
-from logcluster.api.data_service import serve_fetch_encoded
+from logcluster.api.data.service import serve_fetch_encoded
 from logcluster.client.connections import Stubs
 from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.model.ids import Endpoint

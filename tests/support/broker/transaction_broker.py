@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
-from logcluster.api.data_service import DataServicer
+from logcluster.api.data.service import DataServicer
 from logcluster.api.transaction_participant_service import TransactionParticipantServicer
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership

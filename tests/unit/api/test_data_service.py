@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from logcluster.api.data_service import DataServicer
+from logcluster.api.data.service import DataServicer
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests

@@ -13,7 +13,7 @@ from google.protobuf.descriptor import ServiceDescriptor
 
 from logcluster.api.admin_service import AdminServicer
 from logcluster.api.backup_state_service import BackupStateServicer
-from logcluster.api.data_service import DataServicer
+from logcluster.api.data.service import DataServicer
 from logcluster.api.group_service import GroupServicer
 from logcluster.api.leases.service import LeaseServicer
 from logcluster.api.metadata_service import MetadataServicer

@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 
 import grpc
 
-from logcluster.api.data_service import Context, DataServicer
+from logcluster.api.data.service import Context, DataServicer
 from logcluster.broker.requests.fetch import FetchedPartition
 from logcluster.broker.requests.fetch_cursor import FetchCursor
 from logcluster.model.errors import InvalidRequest
