@@ -20,7 +20,7 @@ import random
 import struct
 from asyncio import base_events, events
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final, NoReturn, TypeVar, TypeVarTuple
 
@@ -236,6 +236,12 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         """Nothing of the process ever runs again, except the rest of a callback that runs now."""
         process.is_alive = False
         process.ready.clear()
+
+    def _asyncgen_finalizer_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
+        """As in asyncio, but calls `aclose` only if the process runs again: Python 3.13 warns about an unused call."""
+        self._asyncgens.discard(generator)  # type: ignore[attr-defined]
+        if not self.is_closed():
+            self.call_soon(lambda: self.create_task(generator.aclose()))
 
     def close_generators(self) -> None:
         """Close what suspended asynchronous generators await: who closes a coroutine that awaits one does not."""

@@ -17,7 +17,7 @@ DOCS = ROOT / "docs"
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 PAGE = re.compile(r"(?<![\w/.-])((?:[\w-]+/)*[\w-]+\.md)(#[\w-]+)?")
 PROMISE = re.compile(r"\bP\d+\b")
-WRITTEN_BY_COMMANDS = {"ablations.md", "changelog.md", "table.md"}
+WRITTEN_BY_COMMANDS = {"ablations.md", "changelog.md", "results.md", "table.md"}
 """Names that examples, tests and the site give to files they write."""
 ELSEWHERE = {"doc/keepalive.md", "docs/logs.md"}
 """Pages of other projects or of released versions."""

@@ -130,6 +130,33 @@ def test_a_killed_process_runs_no_cleanup() -> None:
     process.tasks[0].get_coro().close()  # type: ignore[union-attr]
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_abandoned_generator_is_closed_unless_its_process_is_killed(is_killed, recwarn) -> None:
+    loop = make_loop()
+    process = Schedulable("reader", 1)
+    seen: list[str] = []
+
+    async def numbers():
+        try:
+            yield 1
+        finally:
+            seen.append("cleanup")
+
+    async def reader() -> None:
+        generator = numbers()
+        await anext(generator)
+        if is_killed:
+            loop.kill(process)
+
+    async def main() -> None:
+        spawn(loop, process, reader)
+        await sleep(loop, 1.0)
+
+    run(loop, main())
+    assert seen == ([] if is_killed else ["cleanup"])
+    assert not recwarn.list
+
+
 def test_a_paused_process_stands_still_and_goes_on() -> None:
     loop = make_loop()
     process = Schedulable("sleeper", 1)
