@@ -323,6 +323,9 @@ def test_changes_that_would_break_a_queue_are_refused():
         ):
             with pytest.raises(errors.LogClusterError, match="belongs to an AMQP queue"):
                 await change()
+        with pytest.raises(errors.InvalidPartitions) as refused:
+            await admin.create_partitions("amqp.q", 2)
+        assert "one partition" in refused.value.hint and "delete" not in refused.value.hint
         for key in ("queue.end.action", "queue.expired.action"):
             with pytest.raises(errors.InvalidConfig, match="only for AMQP queues"):
                 await admin.alter_group_config("workers", {key: "route"})

@@ -154,6 +154,8 @@ async def ls(
                 await note_standby(client)
         row = _recurring_json if settings.is_json else _recurring_text
         print_rows(settings, [row(schedule) for schedule in listed], RECURRING_COLUMNS)
+        if not listed and topic is None and not settings.is_json:
+            note("no recurring schedules; to list the delayed records of a topic, use `logcluster schedule ls TOPIC`")
         return
     found: list[ScheduleListing] = []
     async with client_within(settings) as client:

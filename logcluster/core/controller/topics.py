@@ -340,7 +340,8 @@ class Topics:
         refuse_internal(request.topic, hint=INTERNAL_TOPIC_HINT)
         topic = self._find(request.topic)
         check_standby_source(topic, request.if_standby_source or None)
-        refuse_named_queue(self._state.image, topic.name, "add partitions", InvalidPartitions)
+        hint = "such a queue always has one partition; for more throughput, spread the messages over several queues"
+        refuse_named_queue(self._state.image, topic.name, "add partitions", InvalidPartitions, hint=hint)
         present = len(topic.partitions)
         added = request.partitions - present
         if added <= 0:

@@ -53,19 +53,25 @@ def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:
     return replace(policy, default_priority=mirrored(PRIORITY_DEFAULT)) if group.startswith(TOPIC_PREFIX) else policy
 
 
-def refuse_named_queue(image: MetadataImage, name: str, action: str, error: type[LogClusterError]) -> None:
-    """Raise `error` if the topic or group belongs to a named queue. A standby's follower may change both."""
+def refuse_named_queue(
+    image: MetadataImage, name: str, action: str, error: type[LogClusterError], *, hint: str = ""
+) -> None:
+    """Raise `error` if the topic or group belongs to a named queue. A standby's follower may change both.
+
+    The default hint says how to change the queue through its own protocol.
+    """
     if standby_source_of(image.topic_by_name(name)):
         return
     if is_cloud_queue(image, name):
         raise error(
             f"cannot {action}: {name} belongs to an SQS or MNS queue",
-            hint="use SetQueueAttributes, `logcluster queue purge`, or `logcluster topic delete` to delete the queue",
+            hint=hint
+            or "use SetQueueAttributes, `logcluster queue purge`, or `logcluster topic delete` to delete the queue",
         )
     if is_named_queue(image, name):
         raise error(
             f"cannot {action}: {name} belongs to an AMQP queue",
-            hint="delete the queue with `logcluster amqp queue delete`, and declare it again",
+            hint=hint or "delete the queue with `logcluster amqp queue delete`, and declare it again",
         )
 
 

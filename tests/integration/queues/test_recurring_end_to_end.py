@@ -21,6 +21,7 @@ def test_a_schedule_fires_and_is_listed_and_deleted() -> None:
     with InProcessCluster() as cluster, sync.connect(cluster.bootstrap) as client:
         schedules = client.admin.schedules
         cluster.create_topic("reports", partitions=2)
+        assert "schedule ls TOPIC" in CliRunner().invoke(app, ["schedule", "ls"]).stderr
         created = schedules.create("tick", cron="@hourly", topic="reports", value="{}", headers={"kind": "é"})
         cluster.clock.advance(hours=2)
         assert [(record.value, list(record.headers)) for record in cluster.records("reports")[:2]] == [
