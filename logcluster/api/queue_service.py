@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from logcluster.api.deadlines import remaining_ms
-from logcluster.api.typed_records import add_records, typed_record
+from logcluster.api.typed_records import add_records, is_typed_format, typed_record
 from logcluster.broker.queues.inspection import DescribedPartition
 from logcluster.broker.queues.responses import AcquiredPart, Limits
 from logcluster.broker.queues.sessions import HeldRange
@@ -33,7 +33,7 @@ from logcluster.model.queues import QueueOrder, SettlementKind
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb, queues_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_stalls import stall_to_message
 from logcluster.wire.status import error_detail
 from logcluster.wire.transaction_identity import transaction_from_message
@@ -103,7 +103,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         worker = self._requests.worker(caller_of(context), request.group, request.session_id)
         default = getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT)
         size_bytes = min(request.max_bytes or default, FETCH_SIZE_BYTES_MAX)
-        as_records = request.format == data_pb2.FETCH_FORMAT_RECORDS
+        as_records = is_typed_format(request.format)
         if as_records:
             size_bytes = min(size_bytes, ANSWER_SIZE_BYTES_DEFAULT)
         limits = Limits(size_bytes, max(size_bytes, default), as_records)

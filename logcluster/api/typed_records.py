@@ -14,7 +14,7 @@ from logcluster.broker.requests.typed_records import (
     SizeOfRecords,
     end_step,
 )
-from logcluster.model.errors import InvalidRecord
+from logcluster.model.errors import InvalidRecord, InvalidRequest
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX, KIB
 from logcluster.model.steps import STEP_COST_MAX
 from logcluster.record.steps import DecodedRecord
@@ -26,6 +26,13 @@ Answer = pb.PartitionFetch | queues_pb2.AcquiredRecords
 PACKED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 PACKED_AT_ONCE_COUNT_MAX: Final = 1_000
 _PRODUCER_EPOCH_MAX: Final = 2**15 - 1
+
+
+def is_typed_format(fetch_format: int) -> bool:
+    """Whether a `FetchFormat` selects typed records. Raises `InvalidRequest` if it is unknown."""
+    if not pb.FETCH_FORMAT_UNSPECIFIED <= fetch_format <= pb.FETCH_FORMAT_RECORDS:
+        raise InvalidRequest(f"unknown fetch format {fetch_format}", hint="use a value of FetchFormat")
+    return fetch_format == pb.FETCH_FORMAT_RECORDS
 
 
 class TypedRecords:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import grpc
 
-from logcluster.api.typed_records import TypedRecords, add_records
+from logcluster.api.typed_records import TypedRecords, add_records, is_typed_format
 from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition, Part, Write
 from logcluster.broker.requests.offsets import OffsetRequests, Position
@@ -164,7 +164,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         """Decode the partitions of a request."""
         partitions = request.partitions
         check_partition_count(partitions)
-        is_committed_only = request.isolation == pb.ISOLATION_READ_COMMITTED
+        is_committed_only = _is_read_committed(request.isolation)
         client = (
             ClientLocation(request.rack_id, is_external=caller_of(context).is_external) if request.rack_id else None
         )
@@ -185,7 +185,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             items,
             size_bytes_min=request.min_bytes,
             size_bytes_default=size_bytes_default,
-            as_records=request.format == pb.FETCH_FORMAT_RECORDS,
+            as_records=is_typed_format(request.format),
         )
         wait_ms_max = request.max_wait_ms
         if self._quotas is not None and self._quotas.is_on:
@@ -231,6 +231,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         """Find offsets by position or time; errors are per partition. Cancellation: atomic."""
         caller = caller_of(context)
         response = pb.ListOffsetsResponse()
+        is_committed_only = _is_read_committed(request.isolation)
         check_partition_count(request.partitions)
         async for item in in_turns(request.partitions, self._turns):
             answer = response.partitions.add(topic=item.topic, partition=item.partition)
@@ -240,7 +241,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                     item,
                     _wanted(item),
                     leader_epoch=item.leader_epoch if item.HasField("leader_epoch") else None,
-                    is_committed_only=request.isolation == pb.ISOLATION_READ_COMMITTED,
+                    is_committed_only=is_committed_only,
                 )
             except LogClusterError as error:
                 set_error(answer, error)
@@ -314,6 +315,12 @@ def serve_fetch_encoded(servicer: DataServicer, lane: LaneServer) -> None:
         servicer.fetch_encoded, request_deserializer=pb.FetchRequest.FromString
     )
     lane.add_registered_method_handlers(pb.DESCRIPTOR.services_by_name["DataService"].full_name, {"Fetch": handler})
+
+
+def _is_read_committed(isolation: int) -> bool:
+    if not pb.ISOLATION_UNSPECIFIED <= isolation <= pb.ISOLATION_READ_COMMITTED:
+        raise InvalidRequest(f"unknown isolation level {isolation}", hint="use a value of Isolation")
+    return isolation == pb.ISOLATION_READ_COMMITTED
 
 
 def _wanted(item: pb.ListOffsetsPartition) -> Position | int:

@@ -314,7 +314,7 @@ class FetchHandler:
                 budget.take(part_size_bytes)
             else:
                 quiet_size_bytes += part_size_bytes
-            data_size_bytes += size_bytes
+            data_size_bytes += _counted_size_bytes(item, fetched, size_bytes)
             is_complete = is_complete or is_sent_elsewhere
         if quiet_size_bytes > max(budget.room, 0):
             parts = telling
@@ -432,7 +432,7 @@ class FetchHandler:
 
     def _refusal(self, item: FetchPartition, error: LogClusterError) -> FetchedPartition:
         self.errors[type(error).__name__] += 1
-        refused = FetchedPartition(item.topic, item.partition, error=error)
+        refused = FetchedPartition(item.topic, item.partition, item.fetch_offset, error=error)
         if isinstance(error, OffsetOutOfRange):
             refused.log_start_offset = self._partitions.partition(item.topic, item.partition).replica.start_offset
         return refused
@@ -450,6 +450,17 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
         topic_id=partition.topic_id,
         leader_epoch=partition.leader_epoch,
     )
+
+
+def _counted_size_bytes(item: FetchPartition, fetched: FetchedPartition, size_bytes: int) -> int:
+    """What a partition contributes to the minimum size of a response.
+
+    A read that stopped before the end counts as full, even if its records were all aborted: waiting cannot add to it.
+    """
+    end_offset = fetched.last_stable_offset if item.is_committed_only else fetched.high_watermark
+    if item.fetch_offset < fetched.next_offset < end_offset:
+        return max(size_bytes, item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT)
+    return size_bytes
 
 
 def _not_available(item: FetchPartition) -> OffsetNotAvailable:

@@ -124,6 +124,47 @@ async def test_a_backlog_does_not_starve_another_partition(stub, topic):
     assert await read_values(stub.FetchStream(fetch(topic, 0, 1, max_bytes=1)), 3) == [b"0", b"1", b"0"]
 
 
+async def test_aborted_records_are_skipped_without_waiting(broker, stub, topic):
+    async with (
+        logcluster.connect(broker.bootstrap) as client,
+        client.producer(transactional_id=topic) as producer,
+        producer.transaction() as transaction,
+    ):
+        for seed in range(3):
+            await transaction.send(topic, random.Random(seed).randbytes(600_000), partition=0)
+        await transaction.abort()
+    await acks_of(stub, produce(batch(topic, b"committed")))
+    stream = stub.FetchStream(fetch(topic, 0, isolation=pb.ISOLATION_READ_COMMITTED, max_wait_ms=60_000))
+    assert await asyncio.wait_for(read_values(stream, 1), 30) == [b"committed"]
+
+
+async def test_min_bytes_does_not_delay_a_response_that_cannot_grow(stub, topic):
+    await acks_of(stub, produce(batch(topic, b"small"), batch(topic, random.Random(1).randbytes(20_000))))
+    asked = fetch(topic, 0, min_bytes=10_000, max_wait_ms=60_000)
+    asked.request.partitions[0].max_bytes = 10_000
+    assert await asyncio.wait_for(read_values(stub.FetchStream(asked), 1), 30) == [b"small"]
+
+
+async def test_an_error_keeps_the_position(stub, topic):
+    asked = fetch(topic, 0)
+    asked.request.partitions[0].fetch_offset = 7
+    (part,) = (await stub.FetchStream(asked).read()).response.partitions
+    assert (part.error.code, part.next_offset) == (errors.OffsetOutOfRange.code, 7)
+
+
+@pytest.mark.parametrize(
+    ("method", "asked"),
+    [
+        ("Fetch", pb.FetchRequest(isolation=9)),
+        ("Fetch", pb.FetchRequest(format=9)),
+        ("ListOffsets", pb.ListOffsetsRequest(isolation=9)),
+    ],
+)
+async def test_an_unknown_isolation_or_format_is_refused(stub, method, asked):
+    with pytest.raises(grpc.aio.AioRpcError, match="unknown"):
+        await getattr(stub, method)(asked)
+
+
 async def test_a_failed_partition_is_reported_once_and_the_stream_ends_with_the_last(stub, topic, admin):
     stream = stub.FetchStream(fetch(topic, 0, 7))
     assert [bool(part.error.code) for part in (await stream.read()).response.partitions] == [False, True]
