@@ -137,6 +137,9 @@ class MqttSession:
         self._delivery_timer: asyncio.TimerHandle | None = None
         for topic_filter in list(attachment.members):
             self._check_membership(topic_filter)
+        # The caller's debt carries over, so that reconnecting does not escape a quota.
+        self._published(0)
+        self._delivered(0)
 
     # Publishing
 
@@ -169,6 +172,9 @@ class MqttSession:
         if (properties := publication.properties) is not None:
             size_bytes += sum(len(name) + len(value) for name, value in properties.user)
             size_bytes += sum(len(field) for field in properties[2:5] if isinstance(field, str | bytes))
+        self._published(size_bytes)
+
+    def _published(self, size_bytes: int) -> None:
         if wait_ms := self._requests.quotas.produced(self._caller, size_bytes):
             self._publish_at_ms = self._requests.environment.clock.monotonic_ms() + wait_ms
 
@@ -268,10 +274,12 @@ class MqttSession:
         wall_ms = requests.environment.clock.now_ms()
         packets = attachment.window.take(size_bytes_max, wall_ms, self._may_receive if is_checked else None)
         if requests.quotas.is_on and packets:
-            size_bytes = sum(len(entry) for _, _, entry in packets if entry is not None)
-            if wait_ms := requests.quotas.fetched(self._caller, size_bytes):
-                self._delivery_timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._end_throttle)
+            self._delivered(sum(len(entry) for _, _, entry in packets if entry is not None))
         return packets
+
+    def _delivered(self, size_bytes: int) -> None:
+        if wait_ms := self._requests.quotas.fetched(self._caller, size_bytes):
+            self._delivery_timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._end_throttle)
 
     def _may_receive(self, entry: bytes) -> bool:
         return self._requests.access.may(self._caller, Operation.RECEIVE_MQTT, entry_topic(entry).decode())

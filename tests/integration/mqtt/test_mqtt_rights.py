@@ -181,6 +181,21 @@ def test_byte_rates_delay_mqtt_messages(secured, quota):
         secured.admin.set_quotas({QuotaKey(user="ann"): {quota: None}})
 
 
+@pytest.mark.parametrize("quota", ["producer_byte_rate", "consumer_byte_rate"])
+def test_reconnecting_does_not_escape_a_byte_rate(secured, quota):
+    secured.admin.set_quotas({QuotaKey(user="ann"): {quota: 100_000}})
+    try:
+        secured.allow(ALL, quota)
+        began_s = time.monotonic()
+        for size_bytes in (300_000, 1):
+            with Device(secured.cluster.mqtt_urls[1], "ann") as ann:
+                assert ann.subscribe(quota) == 1
+                assert (ann.publish(quota, bytes(size_bytes)), ann.next_topic()) == (0, quota)
+        assert time.monotonic() - began_s > 1.9
+    finally:
+        secured.admin.set_quotas({QuotaKey(user="ann"): {quota: None}})
+
+
 def knows_root(url, files):
     with Device(url, "root", tls=files.tls("hub")) as root, Device(url, tls=files.tls("lamp")) as lamp:
         return root.connect_code == 0 and lamp.publish("d/hub/state") == NOT_AUTHORIZED
