@@ -75,7 +75,7 @@ async def apply(
 
 
 async def _export(settings: Settings, file_format: FileFormat) -> None:
-    from logcluster.apps.apply.export import export_document, export_text
+    from logcluster.apps.apply.export import export_document, export_text, omitted_cloud_queues
     from logcluster.apps.apply.inspection import read_everything
 
     async with open_client(settings) as client:
@@ -88,6 +88,8 @@ async def _export(settings: Settings, file_format: FileFormat) -> None:
     if state.incomplete:
         kinds = ", ".join(sorted(state.incomplete))
         note(f"warning: the export is partial, because {state.caller.principal} cannot list all {kinds}")
+    if queues := omitted_cloud_queues(state):
+        note(f"warning: the export omits SQS and MNS queues ({len(queues)} found); create them with their own API")
 
 
 async def _apply(settings: Settings, path: str, file_format: FileFormat | None, *, dry_run: bool, prune: bool) -> None:

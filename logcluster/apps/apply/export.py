@@ -18,6 +18,7 @@ from logcluster.apps.routing.entries import declarable
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.rights import ANY, Acl, PatternType, Permission, ResourceType
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Definitions
@@ -58,6 +59,11 @@ def export_document(state: State) -> Document:
         sections[Kind.AMQP] = hosts
     readable = {kind.value: section for kind, section in sections.items() if (kind, None) not in state.denied}
     return {"partial": True, **readable} if state.incomplete else readable
+
+
+def omitted_cloud_queues(state: State) -> list[str]:
+    """The topics of SQS and MNS queues, which a file cannot declare."""
+    return sorted(name for name in state.topics if name.startswith(TOPIC_PREFIX) and is_queue_topic(name, state))
 
 
 def export_text(document: Document, file_format: FileFormat) -> str:

@@ -16,7 +16,9 @@ from mns.queue import Message, QueueMeta
 from mns.subscription import SubscriptionMeta
 from mns.topic import TopicMeta
 from support.mns_sdk import WAIT_S, raw, refused
+from typer.testing import CliRunner
 
+from logcluster.cli.app import app
 from logcluster.testing import InProcessCluster
 
 pytestmark = pytest.mark.filterwarnings("ignore:Call to deprecated:DeprecationWarning")  # the SDK calls itself so
@@ -200,3 +202,9 @@ def test_mns_refuses_topics_accounts_and_entities(cluster, connect):
     status, body = raw(cluster.sqs_urls[0], "PUT", "/queues/q", b'<!DOCTYPE Queue [<!ENTITY a "b">]><Queue>&a;</Queue>')
     assert status == 400
     assert b"<Code>MalformedXML</Code>" in body
+
+
+def test_an_export_warns_that_it_omits_the_queues(cluster, queues):
+    result = CliRunner().invoke(app, ["apply", "--export", "--bootstrap", cluster.bootstrap])
+    assert result.exit_code == 0
+    assert "omits SQS and MNS queues" in result.stderr
