@@ -8,7 +8,7 @@ from __future__ import annotations
 import ast
 import json
 from collections.abc import Iterator, Mapping
-from inspect import getsource
+from inspect import getdoc, getsource
 from itertools import pairwise
 
 import msgspec
@@ -58,7 +58,7 @@ def _node_table(name: str, section: type[msgspec.Struct]) -> str:
         rows.append(
             (f"`{key}`", type_name, default, allowed, descriptions[field.name] + _DYNAMIC[all_settings()[key].scope])
         )
-    return f"{section.__doc__}\n\n{table(HEADER, rows)}"
+    return f"{getdoc(section)}\n\n{table(HEADER, rows)}"
 
 
 def _field_docstrings(section: type[msgspec.Struct]) -> dict[str, str]:

@@ -332,7 +332,7 @@ async def test_a_drain_ends_when_its_grace_is_over(carrier: Carrier) -> None:
     call = carrier.stub(endpoint).Unary(EchoRequest(behaviour="hang"), timeout=30)
     await asyncio.wait_for(carrier.servicer.entered.wait(), 10)
     await asyncio.wait_for(carrier.servers.pop().stop(100), 10)
-    assert carrier.servicer.cancelled.is_set()
+    await asyncio.wait_for(carrier.servicer.cancelled.wait(), 10)  # grpc.aio may cancel the handler a turn later
     assert (await failure_of(call)).code() in {StatusCode.UNAVAILABLE, StatusCode.CANCELLED}
 
 

@@ -22,8 +22,8 @@ from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.scope import TaskScope
 
-KEPT_SIZE_BYTES_MAX = 12 * 1024
-"""Of a connection with one call that waits."""
+KEPT_SIZE_BYTES_MAX = 15 * 1024
+"""Of a connection with one call that waits. It is below the 16 KiB of one TLS record."""
 OF_ALL = (
     type,
     types.ModuleType,

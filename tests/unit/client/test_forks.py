@@ -153,7 +153,8 @@ async def test_grpc_is_refused_in_a_child_whose_parent_had_channels_open(monkeyp
 
 def test_a_child_that_ends_inside_of_its_parents_block_ends_in_silence() -> None:
     source = """
-import os, sys
+import os, sys, warnings
+warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # from os.fork, since Python 3.12
 sys.path.insert(0, "tests")
 from support.client.fake_cluster import FakeCluster
 from logcluster import sync
