@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from support.broker.controller_world import World, create, settle
 
-from logcluster.broker.controller.driver import STEPS_UNCOMMITTED_MAX, TICK_INTERVAL_MS
+from logcluster.broker.controller.driver import FOLLOWER_TICK_INTERVAL_MS, STEPS_UNCOMMITTED_MAX, TICK_INTERVAL_MS
 from logcluster.broker.controller.probing import Outcome
 from logcluster.broker.controller.sessions import CommittedTail
 from logcluster.broker.raft.ports import CommittedEntry
@@ -238,7 +238,7 @@ async def test_a_quorum_that_stopped_without_a_word_ends_the_reign():
         await settle()
         world.quorum.lead()
         world.quorum.is_leader = False
-        await world.clock.advance(TICK_INTERVAL_MS)
+        await world.clock.advance(FOLLOWER_TICK_INTERVAL_MS)
         assert not world.driver.is_active
 
 
