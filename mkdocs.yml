@@ -138,6 +138,7 @@ nav:
       - reference/balancing.md
       - reference/capacity.md
       - reference/benchmarks.md
+      - reference/comparison.md
       - reference/dependencies.md
       - reference/glossary.md
   # A folder stands for its pages; see scripts/site_pages.py.
