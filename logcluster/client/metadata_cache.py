@@ -245,7 +245,7 @@ class MetadataCache:
         for news in topics:
             self._missing.pop(news.name, None)
             self._refused.pop(news.name, None)
-            if news.topic_id and self._deleted_ids.get(news.name) == news.topic_id:
+            if self.was_deleted(news.name, news.topic_id):
                 continue
             topic = self._topics.get(news.name)
             if topic is None or topic.topic_id != news.topic_id:
@@ -308,7 +308,11 @@ class MetadataCache:
         topic = self._topics.get(name)
         if topic is not None:
             return topic_id not in {b"", topic.topic_id}
-        return name in self._missing or (topic_id != b"" and self._deleted_ids.get(name) == topic_id)
+        return name in self._missing or self.was_deleted(name, topic_id)
+
+    def was_deleted(self, name: str, topic_id: bytes) -> bool:
+        """Whether this client knows of the topic's deletion, which a lagging broker may not have applied yet."""
+        return topic_id != b"" and self._deleted_ids.get(name) == topic_id
 
     def partition_count(self, name: str) -> int:
         """How many partitions the topic has; 0 when it is not known."""

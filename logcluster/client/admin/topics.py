@@ -111,7 +111,7 @@ async def list_topics(calls: AdminCalls, *, include_internal: bool) -> dict[str,
     found: dict[str, TopicFacts] = {}
     async for some in in_turns(response.topics, calls.context.clock):
         answer = answer_from_wire(metadata_pb2.GetMetadataResponse(topics=some))
-        found.update((topic.name, topic) for topic in answer.topics)
+        found.update((topic.name, topic) for topic in _existing(calls, answer.topics))
     return {name: found[name] for name in sorted(found)}
 
 
@@ -215,7 +215,11 @@ async def find_topic(calls: AdminCalls, name: str) -> TopicFacts | None:
     request = metadata_pb2.GetMetadataRequest(topics=[name], include_internal=True)
     response = await calls.ask(lambda stubs: stubs.metadata.GetMetadata, request)
     answer = answer_from_wire(response)
-    return next((topic for topic in answer.topics if topic.name == name), None)
+    return next((topic for topic in _existing(calls, answer.topics) if topic.name == name), None)
+
+
+def _existing(calls: AdminCalls, topics: Sequence[TopicFacts]) -> list[TopicFacts]:
+    return [topic for topic in topics if not calls.context.cache.was_deleted(topic.name, topic.topic_id)]
 
 
 async def _wait_until_led(

@@ -10,6 +10,7 @@ from support.client.fake_cluster import FakeCluster, ModelPartition, lost
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.builder import build_batch
+from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 
 async def test_topic_lives_and_dies() -> None:
@@ -27,6 +28,18 @@ async def test_topic_lives_and_dies() -> None:
         with pytest.raises(errors.UnknownTopicOrPartition):
             await client.admin.delete_topic("t")
         await client.admin.delete_topic("t", missing_ok=True)
+        with pytest.raises(errors.UnknownTopicOrPartition):
+            await client.admin.describe_topic("t")
+
+
+async def test_a_lagging_broker_does_not_bring_back_a_deleted_topic(monkeypatch) -> None:
+    cluster = FakeCluster()
+    async with cluster.client() as client:
+        created = await client.admin.create_topic("t")
+        deleted = admin_pb2.DeleteTopicsResponse(topics=[{"name": "t", "topic_id": created.topic_id}])
+        monkeypatch.setattr(cluster, "_DeleteTopics", lambda *_: deleted)  # its metadata keeps the topic
+        await client.admin.delete_topic("t")
+        assert await client.admin.list_topics() == {}
         with pytest.raises(errors.UnknownTopicOrPartition):
             await client.admin.describe_topic("t")
 
