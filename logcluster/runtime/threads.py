@@ -11,7 +11,10 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from typing import Any, Protocol
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, Protocol, TypeVar
+
+Result = TypeVar("Result")
 
 
 def is_gevent_patched() -> bool:
@@ -139,3 +142,23 @@ class NativeThread:
             self._ended.wait(-1 if timeout_s is None else timeout_s)
         else:
             self._thread.join(timeout_s)
+
+
+class GreenletExecutor(ThreadPoolExecutor):
+    """The default executor of an event loop under gevent. It runs each call in a new greenlet of the calling thread.
+
+    The interpreter joins the workers of an ordinary pool at exit, which fails for the greenlets of another thread.
+    """
+
+    def submit(self, fn: Callable[..., Result], /, *args: Any, **kwargs: Any) -> Future[Result]:
+        future: Future[Result] = Future()
+
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(fn(*args, **kwargs))
+                except BaseException as error:  # noqa: BLE001  # the caller raises it
+                    future.set_exception(error)
+
+        sys.modules["gevent"].spawn(run)
+        return future

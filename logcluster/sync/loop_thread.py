@@ -13,7 +13,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from logcluster.client.misuse import misuse
 from logcluster.runtime import forks
-from logcluster.runtime.threads import NativeThread, is_gevent_patched, native_lock, new_latch
+from logcluster.runtime.threads import GreenletExecutor, NativeThread, is_gevent_patched, native_lock, new_latch
 
 Result = TypeVar("Result")
 _parents: Final[list[object]] = []
@@ -218,6 +218,8 @@ class LoopThread:
     @staticmethod
     def _run(loop: asyncio.AbstractEventLoop) -> None:
         asyncio.set_event_loop(loop)
+        if is_gevent_patched():
+            loop.set_default_executor(GreenletExecutor())
         try:
             while True:
                 try:
@@ -232,8 +234,6 @@ class LoopThread:
             if tasks:
                 loop.run_until_complete(asyncio.wait(tasks))
             loop.run_until_complete(loop.shutdown_asyncgens())
-            if is_gevent_patched():  # the executor's workers are greenlets of this thread, and the exit joins them
-                loop.run_until_complete(loop.shutdown_default_executor())
         finally:
             asyncio.set_event_loop(None)
             loop.close()

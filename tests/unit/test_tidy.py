@@ -47,7 +47,7 @@ BANNED: dict[str, tuple[str, ...]] = {
         "storage/first_segment.py",
         *RIM,
     ),
-    "concurrent": ("runtime/disk.py",),
+    "concurrent": ("runtime/disk.py", "runtime/threads.py"),
     "os.register_at_fork": ("runtime/forks.py",),
     "multiprocessing": (),
     "subprocess": ("schemas/formats/protoc.py", "sim/campaign.py", *RIM),
