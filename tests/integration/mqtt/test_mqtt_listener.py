@@ -157,7 +157,7 @@ async def test_a_paced_port_queues_a_storm_and_accepts_a_part_in_each_turn(
         listener.close()
     for _ in range(10):  # the transports notice that their clients have left
         await asyncio.sleep(0)
-    assert per_turn in seen
+    assert min(seen - {0}) in {per_turn, per_turn + 1}  # newer versions of asyncio accept one more
 
 
 @pytest.mark.long
