@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from logcluster.client.admin.topics import list_topics
+from logcluster.client.metadata_cache import MetadataCache
 from logcluster.model.errors import BrokerNotAvailable, GroupAuthorizationFailed
 from logcluster.overview.refresh import DENIED_PAUSE_MS, Fact, Rotation
 from logcluster.runtime.scope import TaskScope
@@ -104,6 +105,7 @@ async def test_a_long_list_of_topics_is_decoded_in_several_turns():
     async def sleep_ms(delay_ms):
         pauses.append(delay_ms)
 
-    calls = SimpleNamespace(ask=ask, context=SimpleNamespace(clock=SimpleNamespace(sleep_ms=sleep_ms)))
+    context = SimpleNamespace(clock=SimpleNamespace(sleep_ms=sleep_ms), cache=MetadataCache())
+    calls = SimpleNamespace(ask=ask, context=context)
     assert list(await list_topics(calls, include_internal=True)) == names
     assert len(pauses) >= 3
