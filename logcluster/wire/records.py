@@ -256,6 +256,12 @@ def _check_version(version: int, feature_level_max: int) -> None:
         raise CorruptLog("the metadata has no version", version=version)
 
 
+def _feature_level_from_pb(message: pb.FeatureLevelRecord) -> FeatureLevelRecord:
+    """An image at an unknown level could not be written as a snapshot, whatever version its entry states."""
+    _check_version(message.feature_level, FEATURE_LEVEL_MAX)
+    return FeatureLevelRecord(feature_level=message.feature_level)
+
+
 def _leader_to_pb(leader_id: int | None) -> int:
     return -1 if leader_id is None else leader_id
 
@@ -462,7 +468,7 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
         next_producer_id=message.next_producer_id,
     ),
     "cluster": lambda message: ClusterRecord(cluster_id=message.cluster_id),
-    "feature_level": lambda message: FeatureLevelRecord(feature_level=message.feature_level),
+    "feature_level": _feature_level_from_pb,
     "no_op": lambda message: NoOpRecord(),
     "balance": balance_record_from_pb,
     "remote_log": remote_log_record_from_pb,
@@ -475,6 +481,7 @@ def record_from_pb(message: pb.MetadataRecord) -> MetadataRecord:
 
     Raises:
         CorruptLog: it holds no record, or one that this program does not know.
+        UnsupportedVersion: it raises the cluster to a level that this program does not know.
     """
     kind = message.WhichOneof("record")
     if kind is None:

@@ -90,6 +90,19 @@ def test_metadata_of_a_level_that_this_program_does_not_know_is_refused() -> Non
     assert "upgrade this node to the version" in caught.value.hint
 
 
+@pytest.mark.parametrize(
+    ("message", "decode"),
+    [
+        (records_pb2.MetadataBatch, decode_batch),
+        (records_pb2.MetadataSnapshot, lambda payload: decode_snapshot(payload, offset=5, term=1)),
+    ],
+)
+def test_a_raise_to_an_unknown_level_is_refused_whatever_version_its_entry_states(message, decode):
+    raised = records_pb2.MetadataRecord(feature_level={"feature_level": FEATURE_LEVEL_MAX + 1})
+    with pytest.raises(UnsupportedVersion, match=f"too old .* at level {FEATURE_LEVEL_MAX + 1}"):
+        decode(message(version=1, records=[raised]).SerializeToString())
+
+
 def test_a_setting_of_a_higher_level_is_refused_with_the_next_step(newer_setting: str) -> None:
     with pytest.raises(InvalidConfig, match="requires feature level 2, but the cluster is at level 1") as caught:
         validate_overrides({newer_setting: "7"}, feature_level=1)
