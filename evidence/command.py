@@ -15,10 +15,10 @@ from pathlib import Path
 from evidence import summary
 from evidence.execution import LOGS, Runner
 from evidence.ledger import LEDGER, Ledger, Refused, identify
-from evidence.part import Part
+from evidence.part import PRODUCT, Part
 
 Planner = Callable[[Path, str], Sequence[Part]]
-"""Takes the checkout and the hash of its code."""
+"""Takes the checkout and the hash of the product."""
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -76,14 +76,14 @@ def _select(plan: Sequence[Part], patterns: Sequence[str]) -> list[Part]:
 
 def _perform(root: Path, planner: Planner, asked: argparse.Namespace) -> int:
     identity = identify(root)
-    plan = planner(root, identity.code)
+    plan = planner(root, identity.digest(PRODUCT))
     chosen = _select(plan, asked.patterns)
     if asked.list:
         for part in chosen:
             print(f"{part.name}: {' && '.join(shlex.join(step.command) for step in part.steps)}")
         return 0
     identity.require_committed()
-    ledger = Ledger(root, identity)
+    ledger = Ledger(root, identity, plan)
     if ledger.stale_count:
         print(f"The code has changed: {ledger.stale_count} earlier results no longer count.", file=sys.stderr)
     if asked.status:

@@ -134,10 +134,11 @@ class Runner:
     def _record(self, attempt: Attempt, state: State, note: str) -> None:
         now = identify(self._root)
         now.require_committed()
-        if now.code != self._ledger.identity.code:
+        code = now.code_of(attempt.part)
+        if code != self._ledger.identity.code_of(attempt.part):
             raise Refused(f"the code changed while {attempt.part.name} ran, so its result was discarded")
         seconds = round(attempt.elapsed_s)
-        self._ledger.add(Result(now.code, now.commit, attempt.part.name, state, seconds, attempt.figures, note))
+        self._ledger.add(Result(code, now.commit, attempt.part.name, state, seconds, attempt.figures, note))
         where = f"; see {attempt.log.relative_to(self._root)}" if note and attempt.log.exists() else ""
         print(summary.line(attempt.part, self._ledger) + where, flush=True)
 

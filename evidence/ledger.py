@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import subprocess
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
+
+from evidence.part import Part
 
 LEDGER: Final = "evidence/ledger.jsonl"
 State = Literal["passed", "partial", "skipped", "failed"]
@@ -20,11 +23,20 @@ class Refused(Exception):
 
 @dataclass(frozen=True)
 class Identity:
-    """`code` is a hash of the committed files without prose and the ledger. `changes` are uncommitted code files."""
+    """`files` maps the committed code files to their modes and hashes. `changes` are uncommitted code files."""
 
-    code: str
+    files: dict[str, str]
     commit: str
     changes: tuple[str, ...]
+
+    def digest(self, inputs: tuple[str, ...] = (), words: Iterable[str] = ()) -> str:
+        """A hash of `words` and of the files with these path prefixes, or of all files."""
+        chosen = [f"{path} {entry}" for path, entry in self.files.items() if path.startswith(inputs or "")]
+        return hashlib.sha256("\0".join([*chosen, *words]).encode()).hexdigest()[:16]
+
+    def code_of(self, part: Part) -> str:
+        """What a result of this part holds for. Its commands stand in for the plan, which `inputs` leaves out."""
+        return self.digest(part.inputs, [word for step in part.steps for word in step.command] if part.inputs else ())
 
     def require_committed(self) -> None:
         if self.changes:
@@ -46,10 +58,10 @@ def identify(root: Path) -> Identity:
             raise Refused(f"the full test needs a git checkout: {done.stderr.strip()}")
         return [entry for entry in done.stdout.split("\0") if entry]
 
-    files = [entry for entry in git("ls-tree", "-rz", "HEAD") if _is_code(entry.partition("\t")[2])]
+    entries = (entry.partition("\t") for entry in git("ls-tree", "-rz", "HEAD"))
+    files = {path: entry for entry, _, path in entries if _is_code(path)}
     changed = [entry[3:] for entry in git("status", "--porcelain", "-z", "--no-renames", "--untracked-files=all")]
-    code = hashlib.sha256("\0".join(files).encode()).hexdigest()[:16]
-    return Identity(code, git("rev-parse", "HEAD")[0][:10], tuple(filter(_is_code, changed)))
+    return Identity(files, git("rev-parse", "HEAD")[0][:10], tuple(filter(_is_code, changed)))
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -67,14 +79,15 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
 class Ledger:
     """The results for the current code. Those for other code are ignored, and dropped at the next write."""
 
-    def __init__(self, root: Path, identity: Identity) -> None:
+    def __init__(self, root: Path, identity: Identity, plan: Sequence[Part]) -> None:
         self.identity = identity
         self._path = root / LEDGER
         try:
             stored = msgspec.json.Decoder(Result).decode_lines(self._path.read_bytes() if self._path.exists() else b"")
         except msgspec.DecodeError as error:
             raise Refused(f"{LEDGER} is damaged ({error}); repair or delete it") from None
-        self.results = [result for result in stored if result.code == identity.code]
+        codes = {part.name: identity.code_of(part) for part in plan}
+        self.results = [result for result in stored if result.code == codes.get(result.part)]
         self.stale_count = len(stored) - len(self.results)
 
     def add(self, result: Result) -> None:

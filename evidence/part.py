@@ -9,6 +9,8 @@ from typing import Final
 
 SCRATCH: Final = "{scratch}"
 """In a command, this stands for a directory that exists while the part runs."""
+PRODUCT: Final = ("logcluster/", "pyproject.toml", "requirements/")
+"""The inputs of a part that runs only the installed package."""
 
 
 @dataclass(frozen=True)
@@ -40,6 +42,7 @@ class Part:
         name: `GROUP/DETAIL`. The evidence table has one row per group.
         minutes: an estimate for two cores.
         missing: returns the tools or capabilities that this machine lacks.
+        inputs: path prefixes of all files that can affect the result. By default, every file can.
     """
 
     name: str
@@ -48,6 +51,7 @@ class Part:
     is_single_core: bool = False
     read: Reader = lambda _log, _scratch: Coverage()
     missing: Callable[[], Sequence[str]] = tuple
+    inputs: tuple[str, ...] = ()
 
     @property
     def group(self) -> str:

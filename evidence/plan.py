@@ -8,7 +8,7 @@ import os
 import re
 import shutil
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -20,7 +20,7 @@ from chaos.scenario import Scenario, written
 from chaos.security import supports_security
 from chaos.targets import make_target
 from evidence import readers
-from evidence.part import SCRATCH, Part, Step
+from evidence.part import PRODUCT, SCRATCH, Part, Step
 from fuzz.targets import TARGETS
 from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.run import RunOptions
@@ -51,25 +51,31 @@ UVLOOP: Final = "env LOGCLUSTER_NODE_EVENT_LOOP=uvloop"
 JUNIT: Final = f"--junitxml={SCRATCH}/{readers.JUNIT_FILE}"
 BUILD: Final = Step(["scripts/compiled"], skip_status=3, needs="a C compiler")
 BUILD_TESTS: Final = "tests/e2e/test_compiled_build.py"
+FUZZ_INPUTS: Final = (*PRODUCT, "fuzz/", "tests/golden/kafka/", "tests/unit/api/kafka/described_frames.jsonl")
+CHAOS_INPUTS: Final = (*PRODUCT, "chaos/", "examples/")
 
 
 def full_plan(root: Path, code: str) -> list[Part]:
-    """All parts. `code` is the hash of the code, from which the fresh seeds are derived."""
+    """All parts. `code` is the hash of the product, from which the fresh seeds are derived."""
     seed = int(code[:7], 16) + 1
     files: dict[str, list[str]] = {}
     for path in sorted(path.relative_to(root) for path in (root / "tests").rglob("test_*.py")):
         files.setdefault(TEST_KINDS.get(path.parts[1], "unit"), []).append(path.as_posix())
     checks = ("ruff format --check .", "ruff check .", "lint-imports", "scripts/site", "mypy", "mypy -p evidence")
+    soak = _step(f"python -m chaos soak --hours 2 --seed {seed} --json")
     return [
         Part("checks", [_step(check) for check in checks]),
         *_tests(root, files),
         *map(_after_build, _compiled(root, files)),
         *_suites(root, files),
-        *_simulator(seed),
-        *_fuzz(root, seed),
-        *_chaos(),
-        Part("soak", [_step(f"python -m chaos soak --hours 2 --seed {seed} --json")], 135, read=readers.chaos_results),
+        *_reading(PRODUCT, _simulator(seed)),
+        *_reading(FUZZ_INPUTS, _fuzz(root, seed)),
+        *_reading(CHAOS_INPUTS, [*_chaos(), Part("soak", [soak], 135, read=readers.chaos_results)]),
     ]
+
+
+def _reading(inputs: tuple[str, ...], parts: Iterable[Part]) -> Iterator[Part]:
+    return (dataclasses.replace(part, inputs=inputs) for part in parts)
 
 
 def _step(words: str, *more: str) -> Step:

@@ -36,7 +36,7 @@ def verdict(plan: Sequence[Part], ledger: Ledger) -> tuple[int, str]:
 
 def table(plan: Sequence[Part], ledger: Ledger) -> str:
     """The evidence in Markdown."""
-    commit = ledger.results[0].commit if ledger.results else ledger.identity.commit
+    commit = ledger.results[-1].commit if ledger.results else ledger.identity.commit
     lines = [f"`scripts/test --full` on the code of commit `{commit}`.", verdict(plan, ledger)[1], ""]
     lines += ["| Group | Parts | Covered | Minutes |", "|---|---|---|---|"]
     for group in dict.fromkeys(part.group for part in plan):

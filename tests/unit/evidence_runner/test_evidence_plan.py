@@ -13,6 +13,7 @@ from evidence import readers
 from evidence.part import Coverage, Part
 from evidence.plan import full_plan
 from fuzz.targets import TARGETS
+from fuzz.targets.kafka import RECORDED
 from logcluster.sim.ablations import ABLATIONS
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -54,6 +55,13 @@ def test_other_code_gets_other_seeds(plan: list[Part]) -> None:
     assert len(seeds(plan)) >= 3_000
     assert not seeds(plan) & seeds(full_plan(ROOT, "0123457789abcdef"))
     assert {"--standby", "--schedules", "--tiering", "--racks"} <= words(plan, "sim").keys()
+
+
+def test_the_inputs_of_a_part_include_the_files_that_it_uses(plan: list[Part]) -> None:
+    inputs = {part.group: part.inputs for part in plan}
+    assert all((ROOT / prefix).exists() for prefixes in inputs.values() for prefix in prefixes)
+    assert all(path.relative_to(ROOT).as_posix().startswith(inputs["fuzz"]) for path in RECORDED)
+    assert all(not part.inputs for part in plan if any("pytest" in step.command for step in part.steps))
 
 
 def test_no_test_gets_a_second_try(plan: list[Part]) -> None:

@@ -13,6 +13,7 @@ import psutil
 import pytest
 
 from evidence.ledger import LEDGER, Ledger, identify
+from evidence.part import Part
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = """
@@ -50,7 +51,7 @@ def ran(root: Path) -> str:
 
 
 def states(root: Path, names: str) -> list[str]:
-    return list(map(Ledger(root, identify(root)).state, names))
+    return list(map(Ledger(root, identify(root), [Part(name, []) for name in names]).state, names))
 
 
 @pytest.fixture
@@ -62,14 +63,25 @@ def root(tmp_path: Path) -> Path:
 def test_a_clone_continues_until_the_code_changes(root: Path) -> None:
     plan, clone = "part('a', read=readers.counted('seeds', 1200)), part('b')", root.parent / "two"
     run(root, plan, "a", status=3)
-    first = identify(root).commit
     shell(root, f"echo prose > README.md; {COMMIT}; git clone -q . ../two")
     run(clone, plan, status=0)
     assert ran(clone) == "b"
     table = run(clone, plan, "--table", status=0)
-    assert first in table and "| `a` | 1 passed | 1,200 seeds |" in table
+    assert identify(clone).commit in table and "| `a` | 1 passed | 1,200 seeds |" in table
     shell(clone, f"echo code > evidence/a.py; {COMMIT}")
     assert states(clone, "ab") == ["pending", "pending"]
+
+
+def test_a_result_holds_until_an_input_or_the_command_of_its_part_changes(root: Path) -> None:
+    plan = "part('a', inputs=('src/',)), part('b')"
+    run(root, plan, status=0)
+    for change, expected in (("touch test.py", "b"), ("mkdir src; touch src/new.py", "ab")):
+        shell(root, f"rm build/ran; {change}; {COMMIT}")
+        run(root, plan, status=0)
+        assert ran(root) == expected
+    shell(root, "rm build/ran")
+    run(root, plan.replace("'a',", "'a', 'echo other',"), status=0)
+    assert ran(root) == "a"
 
 
 def test_it_continues_after_a_failure_and_never_forgets_it(root: Path) -> None:
