@@ -7,7 +7,7 @@ from support.sim.relays import message
 
 from logcluster.broker.catalog import feed, topics
 from logcluster.broker.catalog.reaper import FENCED_GRACE_MS
-from logcluster.core.catalog.leases import LEASE_MS
+from logcluster.core.catalog.leases import FENCED_LEASE_MS, LEASE_MS
 from logcluster.core.controller import topics as controller_topics
 from logcluster.core.controller.requests import AlterGroupConfig
 from logcluster.core.metadata import named_queues
@@ -187,6 +187,18 @@ def test_a_broker_that_is_passed_over_stops_trusting_its_view(monkeypatch):
         await waiting
         assert third.view.definitions() == second.view.definitions()
         assert third.events == ["+stays", "+old", "-old"]
+
+    play(script)
+
+
+def test_a_broker_that_has_closed_its_session_stops_trusting_its_view():
+    """A failing node closes its lane first. It then counts as gone, while its other listeners still drain."""
+
+    async def script(world, admin, first, second, third):
+        cut_polls(third)
+        await third.machine.process.spawn(third.context.lifecycle.__aexit__(), name="close")
+        await world.sleep_ms(FENCED_LEASE_MS)
+        assert (second.catalog.is_current, third.catalog.is_current) == (True, False)
 
     play(script)
 

@@ -143,6 +143,8 @@ class BrokerLifecycle:
 
     async def __aexit__(self, *details: object) -> None:
         await self._scope.close()
+        # The controller fences a broker as soon as its port refuses connections, without waiting for the timeout.
+        self._confirmed_ms = None
 
     async def wait_active(self, *, timeout_ms: int) -> bool:
         """Wait until the broker is registered and unfenced; False when that did not happen in time."""
@@ -195,7 +197,7 @@ class BrokerLifecycle:
 
     @property
     def silence_ms(self) -> int | None:
-        """Time since the newest heartbeat that was answered was sent; None when none of this registration was.
+        """Time since the newest heartbeat that was answered was sent; None when no heartbeat is in effect.
 
         The controller cannot have fenced this broker for its silence while this is below the session timeout.
         """
