@@ -88,8 +88,8 @@ class RemoteWriter:
             self._services.folder_of(replica)
             # From now on every leader sweeps the folder, even if no upload ever succeeds.
             await self.commit(RemoteLog(revision=1))
-        if self._must_prune():
-            await self._prune()
+        if self._must_prune() and await self._prune():
+            return  # more may have expired, including local segments, which then need no upload
         if self._next_upload() is not None:
             await self._upload()
         if self._is_sweep_due:
@@ -177,8 +177,8 @@ class RemoteWriter:
             offset = self._services.replicas.release_for_retention(replica, min(offset, replica.last_stable_offset))
         return max(offset, remote.start_offset)
 
-    async def _prune(self) -> None:
-        """Drop expired and deleted segments, up to one page of expired ones at a time."""
+    async def _prune(self) -> bool:
+        """Drop expired and deleted segments, up to one page of expired ones at a time. Return whether any were."""
         replica = self._replica
         base, folder, revision = replica.remote, self._services.folder_of(replica), self._revision()
         # What is wholly deleted is not read, so deleting records also gets rid of a damaged manifest or page.
@@ -205,6 +205,7 @@ class RemoteWriter:
             if not whole or any(extent.is_page for extent in whole[: count_below(whole, base.start_offset)]):
                 self._next_sweep_ms = 0  # the names of their segments are not known
         self._oldest = oldest
+        return bool(dropped) or not manifest
 
     # -- manifests ---------------------------------------------------------------------------------------------------
 

@@ -134,6 +134,23 @@ def test_records_are_deleted_while_the_store_is_down_and_stay_deleted_after_a_fa
     play_tiered(script, brokers=3)
 
 
+def test_records_that_expired_during_an_outage_are_not_uploaded(small_pages):
+    async def script(cluster):
+        await filled(cluster, config={"retention.ms": 30_000})
+        uploads = []
+        with cluster.outage("denied"):
+            await cluster.send(values(30, 30))
+            await cluster.world.sleep_ms(40_000)
+            cluster.bucket.listeners.append(
+                SimpleNamespace(on_upload=lambda _, path, _data: uploads.append(path), on_deleted=lambda *_: None)
+            )
+        await cluster.wait(lambda: cluster.leader.start_offset == 60 and not cluster.objects(), "retention")
+        assert uploads, "pruning rewrites the manifest"
+        assert [path for path in uploads if path.endswith(".segment")] == []
+
+    play_tiered(script)
+
+
 def test_nothing_leaves_the_disk_while_the_store_fails():
     async def script(cluster):
         await cluster.create({"local.retention.bytes": -2})
