@@ -65,6 +65,13 @@ def test_each_crash_strikes_its_nodes(crash, expected):
     assert (kinds.count("crash"), kinds.count("power_loss")) == expected
 
 
+def test_a_replica_may_lose_deleted_records_while_it_restarts_its_log():
+    operations = operations_of(replay(Case("lagging-replica", 1)))
+    (snapshot,) = [line for line in operations if re.search(r"write .*node-2.*0010\.snapshot\.tmp", line)][:1]
+    number = int(re.search(r"#(\d+)", snapshot)[1])
+    assert replay(Case("lagging-replica", 1, number, "kill"))["findings"] == []
+
+
 def test_a_shard_runs_the_cases_that_it_counts():
     arguments = "lagging-replica --seeds 1..1 --shard 2/300"
     result = crash_points(arguments)

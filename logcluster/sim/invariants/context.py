@@ -108,6 +108,10 @@ class Context:
         """A node's copy of a partition, if it was ever seen."""
         return self.copies.get(key, {}).get(node_id)
 
+    def is_deleted_below(self, key: PartitionKey, offset: int) -> bool:
+        """Whether some replica has deleted all records below `offset`. A follower then drops them to catch up."""
+        return any(copy.log_start_offset >= offset for copy in self.copies[key].values())
+
     def copies_on(self, node_id: int) -> list[Copy]:
         """Every copy that a node was ever seen to host."""
         return [copies[node_id] for copies in self.copies.values() if node_id in copies]

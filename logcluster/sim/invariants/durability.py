@@ -176,7 +176,7 @@ class Durability:
                 self._note_retention(copy)
             before = copy.held_at_stop
             reach = self.reach(copy, before)
-            if reach < before and copy.excuse is None:
+            if reach < before and copy.excuse is None and not self._context.is_deleted_below(copy.history.key, before):
                 self._context.report(
                     "restart-lost-records",
                     (copy.history.key, machine.node_id),

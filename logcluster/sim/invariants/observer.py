@@ -206,7 +206,9 @@ class Invariants:
             copy.forgive(REFETCHED)
         seen = Seen(partition, copy)
         copy.log = partition.log
-        if partition.log.log_end_offset < copy.durable_to and copy.excuse is None and not copy.history.is_tainted:
+        is_excused = copy.excuse is not None or copy.history.is_tainted
+        has_lost = partition.log.log_end_offset < copy.durable_to
+        if has_lost and not is_excused and not self._context.is_deleted_below(key, copy.durable_to):
             self._context.report(
                 "restart-lost-records",
                 (key, watch.node_id),
