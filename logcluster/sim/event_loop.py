@@ -235,7 +235,10 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
     def kill(self, process: Schedulable) -> None:
         """Nothing of the process ever runs again, except the rest of a callback that runs now."""
         process.is_alive = False
+        # This can finalize a failed future whose callback was due. The caller must not be blamed for it.
+        token = CURRENT_PROCESS.set(process)
         process.ready.clear()
+        CURRENT_PROCESS.reset(token)
 
     def _asyncgen_finalizer_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
         """As in asyncio, but calls `aclose` only if the process runs again: Python 3.13 warns about an unused call."""

@@ -275,3 +275,19 @@ def test_leaving_the_simulated_world_is_refused() -> None:
             loop.add_signal_handler(15, print)
 
     run(loop, main())
+
+
+def test_a_failure_that_a_killed_process_had_no_time_to_see_is_its_own() -> None:
+    loop, victim, blamed = make_loop(), Schedulable("victim", 1), []
+    loop.set_exception_handler(lambda _loop, _context: blamed.append(CURRENT_PROCESS.get(None)))
+
+    def fail() -> None:
+        CURRENT_PROCESS.set(victim)
+        future = loop.create_future()
+        future.add_done_callback(asyncio.Future.exception)
+        future.set_exception(ValueError())
+
+    copy_context().run(fail)
+    loop.kill(victim)
+    loop.close()
+    assert blamed == [victim]
