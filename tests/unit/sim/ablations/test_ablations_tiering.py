@@ -11,6 +11,8 @@ from support.sim.ablated_seeds import proves_in_seeds
 from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.broker.replication.reads import read_batches
+from logcluster.broker.tiering import garbage
+from logcluster.broker.tiering.writer import RemoteWriter
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.tiering.remote_log import RemoteLog
 from logcluster.sim.run import RunOptions
@@ -44,8 +46,23 @@ def test_a_deposed_leader_commits_unless_it_is_fenced() -> None:
     proves("tiering-leader-epoch", 2)
 
 
-def test_a_sweep_of_everything_unlisted_deletes_needed_objects() -> None:
-    proves("tiering-sweep-spares-uploads", 8)
+def test_a_sweep_of_everything_unlisted_deletes_needed_objects(monkeypatch) -> None:
+    """A deposed leader may sweep between its successor's upload and commit. Few seeds reach that moment."""
+    commit = RemoteWriter.commit
+
+    async def commit_after_a_sweep(writer, proposed):
+        replica = writer._replica
+        await garbage.sweep(writer._services.folder_of(replica), replica.remote, leader_epoch=0)
+        return await commit(writer, proposed)
+
+    async def script(cluster) -> bool:
+        await cluster.create()
+        await cluster.send(values(4))
+        await cluster.wait(lambda: cluster.leader.remote.has_records)
+        return bool(cluster.objects("segment") and cluster.objects("manifest"))
+
+    monkeypatch.setattr(RemoteWriter, "commit", commit_after_a_sweep)
+    ablations_support.proves("tiering-sweep-spares-uploads", lambda: play_tiered(script))
 
 
 def test_failed_uploads_remain_without_a_sweep() -> None:
