@@ -109,12 +109,18 @@ def not_joined(seen: Observed) -> list[str]:
             reasons.append("not registered with the active controller yet")
         elif seen.is_fenced:
             reasons.append("fenced by the active controller")
-        elif seen.silence_ms is None or seen.silence_ms > seen.silence_ms_max:
+        elif _is_silent(seen):
             silence = "yet" if seen.silence_ms is None else f"for {seen.silence_ms / 1000:.1f} s"
             reasons.append(f"no heartbeat response {silence}: the controller may have fenced this broker")
     if seen.is_shutting_down:
         reasons.append("shutting down")
     return reasons
+
+
+def _is_silent(seen: Observed) -> bool:
+    if seen.silence_ms is None:  # also after a stopping broker has closed its session
+        return not seen.is_shutting_down and seen.fatal is None
+    return seen.silence_ms > seen.silence_ms_max
 
 
 def not_ready(seen: Observed) -> list[str]:

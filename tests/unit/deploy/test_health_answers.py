@@ -65,6 +65,11 @@ def test_whatever_keeps_a_node_from_working_closes_it_and_is_no_reason_to_kill_i
     assert not_live(seen) == []
 
 
+def test_a_stopping_broker_does_not_claim_to_wait_for_its_first_heartbeat() -> None:
+    assert not_ready(replace(FINE, silence_ms=None, is_shutting_down=True)) == ["shutting down"]
+    assert not_ready(replace(FINE, silence_ms=None, fatal="disk gone")) == ["the node has failed: disk gone"]
+
+
 def test_only_what_is_fatal_is_a_reason_to_kill() -> None:
     seen = replace(FINE, fatal="another process is broker 1")
     assert not_live(seen) == ["the node has failed: another process is broker 1"]
