@@ -178,6 +178,20 @@ def test_brokers_of_an_earlier_version_keep_consumers_at_the_leader():
     scene.play(script)
 
 
+def test_a_follower_that_has_closed_its_session_serves_nothing():
+    scene = Scene()
+
+    async def script():
+        await scene.send()
+        await scene.world.sleep_ms(100)
+        assert (await scene.fetch(scene.follower, 0)).batches
+        machine = scene.world.nodes[scene.follower]
+        await machine.process.spawn(machine.node.context.lifecycle.__aexit__(), name="close")
+        assert (await scene.fetch(scene.follower, 0)).error.code == NotLeaderOrFollower.code
+
+    scene.play(script)
+
+
 def test_a_follower_serves_no_uncommitted_record():
     scene = Scene()
 
