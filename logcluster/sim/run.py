@@ -38,8 +38,9 @@ from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.settings import draw_world_options
 from logcluster.sim.standby.drill import Drill
 from logcluster.sim.standby.story import Story
+from logcluster.sim.tiering.checked_store import SETTINGS as TIERING_SETTINGS
 from logcluster.sim.tiering.topics import with_tiered_topics
-from logcluster.sim.tiering.workload import SETTINGS as TIERING_SETTINGS, TieringWorkload
+from logcluster.sim.tiering.workload import TieringWorkload
 from logcluster.sim.timeline import TimelineEntry
 from logcluster.sim.workload.kafka.options import KAFKA_SHARE, KafkaOptions
 from logcluster.sim.workload.mqtt.book import ANOMALIES as MQTT_ANOMALIES
@@ -403,7 +404,9 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
             outsider.calm()
     findings += await workload.outlast_crowd(LIVENESS_TIMEOUT_MS)
     await workload.lift_quotas(LIVENESS_TIMEOUT_MS)
-    findings += await workload.finish_moves(lambda: _unfinished_moves(parts, frozenset(excused)), LIVENESS_TIMEOUT_MS)
+    findings += await workload.finish_moves(
+        lambda: unfinished_moves(world, parts.invariants, frozenset(excused)), LIVENESS_TIMEOUT_MS
+    )
     findings += await workload.probe_liveness(LIVENESS_TIMEOUT_MS)
     findings += await workload.catch_up_groups(LIVENESS_TIMEOUT_MS)
     await workload.finish_queue(parts.invariants.queues)
@@ -419,12 +422,12 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     findings += check_at_rest(world)
     findings += await wait_for_retention(world)
     if parts.tiering is not None:
-        await parts.tiering.finish()
+        await parts.tiering.store.finish()
 
 
-def _unfinished_moves(parts: _Parts, excused: frozenset[str]) -> list[str]:
+def unfinished_moves(world: World, invariants: Invariants, excused: frozenset[str]) -> list[str]:
     """The moves and decommissions in progress, and the files that removed replicas have left behind."""
-    view = ClusterView(parts.world)
+    view = ClusterView(world)
     moving = [
         f"{name} is still moving: {partition}"
         for name, partition in view.partitions()
@@ -433,7 +436,7 @@ def _unfinished_moves(parts: _Parts, excused: frozenset[str]) -> list[str]:
     if not excused:  # a broker cannot leave with the only copy of a partition that has lost its leader
         brokers = view.image().brokers.values()
         moving += [f"node {one.broker_id} is still leaving" for one in brokers if one.is_decommissioning]
-    return moving + parts.invariants.moves.leftovers()
+    return moving + invariants.moves.leftovers()
 
 
 def _hardships(parts: _Parts) -> dict[str, bool]:

@@ -16,9 +16,10 @@ from logcluster.sim.crash_points.cases import Case
 from logcluster.sim.crash_points.checks import LastBatches, Table
 from logcluster.sim.faults.failpoint_arms import Arm
 from logcluster.sim.findings import Finding
-from logcluster.sim.run import not_converged, stop_at
+from logcluster.sim.run import not_converged, stop_at, unfinished_moves
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.simulated_node import SimulatedNode
+from logcluster.sim.tiering.checked_store import CheckedStore
 from logcluster.sim.workload.options import WorkloadOptions
 from logcluster.sim.workload.workload import Workload
 
@@ -74,6 +75,8 @@ class Cluster(Stage):
         self.workload = Workload(self.world, script.workload, self._recorder)
         self.ledger = self.workload.ledger
         self.table = Table(self)
+        is_tiered = "tiering.url" in settings
+        self._store = CheckedStore(self.world, self._invariants.context, self.ledger) if is_tiered else None
         self.is_crashable = script.includes_start
         self.trace_hash: str | None = None
         self._script = script
@@ -111,6 +114,14 @@ class Cluster(Stage):
         """Cut a node's power before its next sync of a log, and tear the unsynced writes."""
         strike = partial(self.power_off, node, loses="torn")
         self._failpoints.arm(Arm(self.machine(node).name, "storage.log.flush.before_sync", 1, strike))
+
+    async def finish_moves(self) -> None:
+        """Wait until every move has ended, and the removed replicas have deleted their files."""
+        deadline_ms = self.world.now_ms + TIMEOUT_MS
+        while left := unfinished_moves(self.world, self._invariants, frozenset()):
+            if self.world.now_ms >= deadline_ms:
+                self.find("move-unfinished", left[0], "liveness")
+            await self.sleep(10)
 
     async def run(self) -> None:
         """Play the script, recover, and verify."""
@@ -165,9 +176,12 @@ class Cluster(Stage):
         self._report_all(await workload.catch_up_groups(TIMEOUT_MS))
         await workload.finish_queue(self._invariants.queues, TIMEOUT_MS)
         await workload.stop()
+        await self.finish_moves()
         await self._converge()
         self._report_all(await workload.drain(TIMEOUT_MS))
         await self.table.verify()
+        if self._store is not None:
+            await self._store.finish()
         self._invariants.check_at_rest()
         for detail in self._last_batches.forgotten(self.world):
             self.find("producer-state-mismatch", detail, "invariant")

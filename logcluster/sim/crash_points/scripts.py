@@ -7,6 +7,9 @@ from dataclasses import replace
 from typing import Final
 
 from logcluster.sim.crash_points.cluster import Cluster, Script
+from logcluster.sim.faults.disk_map import DiskMap
+from logcluster.sim.scenarios.storage import flip_a_bit
+from logcluster.sim.tiering.checked_store import SETTINGS as TIERING_SETTINGS
 from logcluster.sim.workload.options import (
     GroupMemberOptions,
     LinkOptions,
@@ -153,6 +156,47 @@ async def _restarts(cluster: Cluster) -> None:
     await _rejoin(cluster, 0, 1, 2)
 
 
+async def _moves(cluster: Cluster) -> None:
+    async def move(*replicas: int) -> None:
+        await cluster.ask(lambda client: client.admin.move_partitions({(TOPIC, 0): replicas}))
+        await _write(cluster, f"writer-{replicas[0]}", 2)
+        await cluster.wait_until(lambda: cluster.partition(TOPIC).replicas == replicas, "the move has ended")
+
+    await cluster.create_topic(TOPIC, [0, 1])
+    await _write(cluster, "early", 4)
+    await cluster.sleep(200)  # for a checkpoint of the log that will be removed
+    await move(1, 2)
+    await move(0, 2)
+    await cluster.finish_moves()
+
+
+async def _tiering(cluster: Cluster) -> None:
+    leader, (follower, laggard) = cluster.controller(), cluster.others(cluster.controller())
+    await cluster.create_topic(TOPIC, [leader, follower, laggard], remote_storage_enable="true", local_retention_ms=50)
+    await _write(cluster, "early", 2)
+    cluster.crash(laggard)
+    await _write(cluster, "missed", 5)
+    await cluster.wait_until(
+        lambda: cluster.replica(leader, TOPIC).log.log_start_offset >= cluster.log_end(leader, TOPIC),
+        "all records have left the leader's disk",
+    )
+    await _rejoin(cluster, laggard)
+    await _write(cluster, "late", 1)
+    await cluster.sleep(300)
+
+
+async def _repair(cluster: Cluster) -> None:
+    await cluster.create_topic(TOPIC, [0, 1, 2])
+    await cluster.send(await cluster.writer(linger_ms=0, compression="none"), TOPIC, 6, size_bytes=300)
+    # After a power loss, damage above the recovery point is taken for a torn write: a known limit of P8.
+    disk = DiskMap(cluster.machine(0).disk)
+    await cluster.wait_until(lambda: len(disk.settled_batches()) > 1, "the recovery point has advanced")
+    flip_a_bit(cluster, 0, TOPIC, record=1)
+    await cluster.wait_until(lambda: 0 not in cluster.in_sync(TOPIC), "the damaged replica has left the ISR")
+    await _rejoin(cluster, 0)
+    await cluster.sleep(250)
+
+
 SCRIPTS: Final[Mapping[str, Script]] = {
     "bootstrap": Script(
         title="The first start of a cluster, its first topic and its first records",
@@ -221,5 +265,25 @@ SCRIPTS: Final[Mapping[str, Script]] = {
         play=_restarts,
         reaches=("storage.recovery.rewritten", "storage.recovery.torn_tail_cut", "storage.start.clean"),
         settings={"data.segment_bytes_max": 4_096},  # the torn batch must not start a segment
+    ),
+    "moves": Script(
+        title="A partition moves away from its leader, and back",
+        workload=_IDLE,
+        play=_moves,
+        reaches=("controller.move.leader_removed", "replication.removal.deleted"),
+    ),
+    "tiering": Script(
+        title="Segments are uploaded and deleted locally, and a replica restarts its log after them",
+        workload=_IDLE,
+        play=_tiering,
+        reaches=("tiering.local_start.advanced", "producer.state.taken_from_leader"),
+        settings=TIERING_SETTINGS,
+    ),
+    "repair": Script(
+        title="A leader's damaged log is quarantined, and fetched again",
+        workload=_IDLE,
+        play=_repair,
+        reaches=("storage.quarantine.while_running", "replication.damaged_log.refetched"),
+        settings={"scrub.enabled": True, "scrub.interval_ms": 1_000},
     ),
 }

@@ -22,10 +22,12 @@ from logcluster.sim.event_loop import CURRENT_PROCESS
 from logcluster.sim.log_capture import captured
 from logcluster.sim.run import FINDINGS_MAX, drive
 from logcluster.sim.simulated_node import SimulatedNode
+from logcluster.sim.tiering.checked_store import lowered_limits
 from logcluster.sim.timeline import TimelineEntry
 
 TRASH_DELAY_MS: Final = 100
 """Lowered, so that deleted files are removed within a run."""
+TIERING_LIMITS: Final = {"CHECK_INTERVAL_MS": 100, "SWEEP_DELAY_MS": 20, "SWEEP_INTERVAL_MS": 300, "PAGE_SEGMENTS": 2}
 
 
 class _Run:
@@ -52,7 +54,12 @@ class _Run:
             await cluster.run()
             on_end()
 
-        with closing(cluster), captured(cluster.world) as log, patch.object(upkeep, "TRASH_DELAY_MS", TRASH_DELAY_MS):
+        with (
+            closing(cluster),
+            captured(cluster.world) as log,
+            patch.object(upkeep, "TRASH_DELAY_MS", TRASH_DELAY_MS),
+            lowered_limits(TIERING_LIMITS),
+        ):
             drive(cluster.world, phases, cluster.findings)
         self.log = list(log.lines)
 

@@ -109,7 +109,10 @@ class Context:
         return self.copies.get(key, {}).get(node_id)
 
     def is_deleted_below(self, key: PartitionKey, offset: int) -> bool:
-        """Whether some replica has deleted all records below `offset`. A follower then drops them to catch up."""
+        """Whether some replica has deleted all records below `offset`. A follower then drops them to catch up.
+
+        Local deletion in a tiered topic counts too. `remote-record-lost` checks that the object store has the records.
+        """
         return any(copy.log_start_offset >= offset for copy in self.copies[key].values())
 
     def copies_on(self, node_id: int) -> list[Copy]:

@@ -30,7 +30,7 @@ def _segment(stage: Stage, node: int, topic: str) -> str:
     raise OffScript(f"node-{node} has no segment of {topic}")
 
 
-def _flip_a_bit(stage: Stage, node: int, topic: str, *, record: int) -> bytes:
+def flip_a_bit(stage: Stage, node: int, topic: str, *, record: int) -> bytes:
     """Damage one record in the middle of a log whose records have all the same size; returns some bytes of it."""
     disk = stage.machine(node).disk
     path = _segment(stage, node, topic)
@@ -48,7 +48,7 @@ async def _rot_in_the_middle(stage: Stage) -> None:
     stage.crash(leader)
     await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
     stage.crash(follower)
-    _flip_a_bit(stage, follower, "orders", record=3)
+    flip_a_bit(stage, follower, "orders", record=3)
     await stage.running(follower)
     await stage.sleep(500)
     await stage.running(leader)
@@ -62,7 +62,7 @@ async def _rot_spreads(stage: Stage) -> None:
     await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
     stage.crash(newcomer)
     stage.machine(newcomer).wipe()
-    damage = _flip_a_bit(stage, leader, "orders", record=3)
+    damage = flip_a_bit(stage, leader, "orders", record=3)
     await stage.running(newcomer)
     await stage.wait_until(lambda: newcomer in stage.in_sync("orders"), "the new replica is in sync")
     copied = stage.machine(newcomer).disk.content(_segment(stage, newcomer, "orders"))
@@ -75,7 +75,7 @@ async def _rot_unread(stage: Stage) -> None:
     writer = await stage.writer(compression="none")
     await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
     for record, node in enumerate(replicas):  # the leader first
-        damage = _flip_a_bit(stage, node, "orders", record=record + 3)
+        damage = flip_a_bit(stage, node, "orders", record=record + 3)
         await stage.sleep(SCRUB_REPAIR_MS)
         stored = stage.machine(node).disk.content(_segment(stage, node, "orders"))
         stage.expect(damage not in stored, "script-damage-stays", f"node-{node} still has the corrupt record")
@@ -87,12 +87,12 @@ async def _rot_in_every_copy(stage: Stage) -> None:
     writer = await stage.writer(compression="none")
     await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
     for record, node in enumerate(replicas):
-        _flip_a_bit(stage, node, "orders", record=record + 3)
+        flip_a_bit(stage, node, "orders", record=record + 3)
     await stage.sleep(SCRUB_REPAIR_MS)
     is_serving = len(stage.in_sync("orders")) == len(replicas)
     stage.expect(is_serving, "script-last-copy-dropped", "a replica was given up although no other is intact")
     if is_serving:
-        _flip_a_bit(stage, replicas[0], "orders", record=3)  # restores the bit, so that every record can be read
+        flip_a_bit(stage, replicas[0], "orders", record=3)  # restores the bit, so that every record can be read
 
 
 async def _absence_is_no_deletion(stage: Stage) -> None:
