@@ -18,7 +18,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
             "term"
         ),
         "epoch-regression": (
-            "a node never returns to an older leader epoch or term, and never changes its vote within a term"
+            "a node never returns to an older leader epoch or term, and never changes or forgets its vote in a term"
         ),
         "unsafe-election": (
             "only an active in-sync or eligible replica is elected, and never one whose disk was replaced"

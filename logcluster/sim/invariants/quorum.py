@@ -82,7 +82,6 @@ class Quorum:
             or (
                 hard_state.term == promised.term
                 and promised.voted_for is not None
-                and hard_state.voted_for is not None
                 and hard_state.voted_for != promised.voted_for
             )
         ):

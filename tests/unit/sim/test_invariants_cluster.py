@@ -196,11 +196,12 @@ def test_a_term_that_falls() -> None:
     assert "epoch-regression" in found(act)
 
 
-def test_a_vote_that_changes() -> None:
+@pytest.mark.parametrize("voted_for", [VoterId(9, b"x" * 16), None])
+def test_a_vote_that_changes_or_is_forgotten(voted_for: VoterId | None) -> None:
     async def act(scene: Scene) -> None:
         machine = scene.controller
         state = scene.voter(machine)
-        state.hard_state = HardState(term=state.term, voted_for=VoterId(9, b"x" * 16))
+        state.hard_state = HardState(term=state.term, voted_for=voted_for)
         scene.look(machine)
 
     assert "epoch-regression" in found(act)
