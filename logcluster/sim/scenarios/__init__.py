@@ -26,6 +26,7 @@ from logcluster.sim.scenarios import (
     transactions,
     truncation,
     upgrades,
+    zombies,
 )
 from logcluster.sim.scenarios.scenario import OFF_SCRIPT, Scenario
 
@@ -46,6 +47,7 @@ _KINDS: Final = (
     readers,
     groups,
     transactions,
+    zombies,
     queues,
 )
 

@@ -126,8 +126,12 @@ class Writer(Actor):
 
     async def _use(self, client: Client) -> None:
         async with client.producer(**self._options) as producer:
-            self._producer = producer
+            self._producer, self._metadata = producer, client._open().metadata
             await self._stay()
+
+    async def look_up(self, topic: str) -> None:
+        """Load a topic's metadata, so that the first record does not wait for it."""
+        await self.process.spawn(self._metadata.topic(topic), name="metadata")
 
     def send(
         self,

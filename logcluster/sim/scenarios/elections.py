@@ -5,13 +5,17 @@ Most come from Kafka. They cover an ISR of one replica, the choice of its succes
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.core.controller import alter_partitions
+from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
+
+SHORT_LAG: Final = StageOptions(settings={"broker.replica_lag_time_max_ms": 300})
 
 
 async def _last_replica_standing(stage: Stage) -> None:
@@ -105,6 +109,30 @@ async def _disk_replaced(stage: Stage) -> None:
     await stage.sleep(1_000)
 
 
+async def _only_a_laggard_is_left(stage: Stage) -> None:
+    leader, laggard = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, laggard], min_insync_replicas=1)
+    stage.cut(leader, laggard)
+    await stage.send(await stage.writer(), "orders", 3)
+    stage.crash(leader)
+    await stage.wait_until(lambda: stage.leader_of("orders") != leader, "the leader is fenced")
+    await stage.sleep(500)
+
+
+async def _joins_at_a_stale_high_watermark(stage: Stage) -> None:
+    leader, successor, laggard = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, successor, laggard])
+    writer = await stage.writer()
+    stage.cut(leader, laggard)
+    stage.slow_link(leader, successor, 60)  # it has the record, but does not learn that it is committed
+    sent = writer.send("orders")
+    await stage.acked([sent])
+    stage.hold(leader, successor)
+    stage.slow_link(successor, laggard, 100)
+    stage.crash(leader)
+    await stage.wait_until(lambda: laggard in stage.in_sync("orders"), "the lagging replica is in sync")
+
+
 SCENARIOS: Final = (
     Scenario(
         name="last-replica-standing",
@@ -126,7 +154,7 @@ SCENARIOS: Final = (
         ablation="min-insync-replicas",
         expected=frozenset({"lost-write"}),
         play=_leader_acks_alone,
-        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 300}),
+        options=SHORT_LAG,
     ),
     Scenario(
         name="kip-903",
@@ -161,5 +189,25 @@ SCENARIOS: Final = (
         ablation="lost-disk-detection",
         expected=frozenset({"lost-write"}),
         play=_disk_replaced,
+    ),
+    Scenario(
+        name="unclean-election",
+        title="The only in-sync replica fails, and a replica without the acknowledged records is elected",
+        source="Jepsen on Kafka 0.8, 2013",
+        safeguard=ABLATIONS["unclean-election-off"].safeguard,
+        ablation="unclean-election-off",
+        expected=frozenset({"lost-write"}),
+        play=_only_a_laggard_is_left,
+        options=SHORT_LAG,
+    ),
+    Scenario(
+        name="join-at-stale-high-watermark",
+        title="A replica joins the ISR at a new leader's high watermark, which is behind the committed records",
+        source="Kafka's Partition.isFollowerInSync",
+        safeguard=ABLATIONS["isr-join-after-epoch-start"].safeguard,
+        ablation="isr-join-after-epoch-start",
+        expected=frozenset({"isr-member-incomplete"}),
+        play=_joins_at_a_stale_high_watermark,
+        options=replace(SHORT_LAG, brokers=4),
     ),
 )

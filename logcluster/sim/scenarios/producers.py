@@ -6,10 +6,12 @@ of these bugs, one part assumed too much about the other.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from logcluster.client.sending.accumulator import PartitionQueue
 from logcluster.core.replication.producer_state import ProducerStates
+from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
@@ -64,11 +66,14 @@ async def _reset_while_in_doubt(stage: Stage) -> None:
     await stage.wait_until(lambda: second.is_done, "the second record's outcome is known")
 
 
-async def _behind_a_failed_one(stage: Stage) -> None:
+async def _behind_a_failed_one(stage: Stage, *, is_first: bool = False) -> None:
     leader, follower = stage.others(stage.controller())
     await stage.create_topic("orders", [leader, follower])
     writer = await stage.writer()
-    await stage.send(writer, "orders")
+    if is_first:  # the producer is ready to send, but the partition has no state for it
+        await stage.create_topic("invoices", [leader, follower])
+        await writer.look_up("orders")
+    await stage.send(writer, "invoices" if is_first else "orders")
     stage.crash(follower)
     await stage.wait_until(lambda: stage.in_sync("orders") == (leader,), "too few replicas are in sync")
     stage.hold(leader, writer.host)
@@ -110,6 +115,18 @@ async def _doubt_forgotten(stage: Stage) -> None:
     await stage.wait_until(
         lambda: stage.leader_of("orders") == follower, "the follower is the leader and the only in-sync replica"
     )
+    await stage.wait_until(lambda: sent.is_done, "the record's outcome is known")
+
+
+async def _isr_shrinks_after_append(stage: Stage) -> None:
+    leader, follower = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, follower])
+    writer = await stage.writer(idempotent=False, delivery_timeout_ms=1_500)
+    await stage.send(writer, "orders")
+    stage.cut(leader, follower)
+    sent = writer.send("orders")
+    await stage.wait_until(lambda: stage.log_end(leader, "orders") == 2, "the record is appended")
+    stage.crash(follower)
     await stage.wait_until(lambda: sent.is_done, "the record's outcome is known")
 
 
@@ -183,5 +200,23 @@ SCENARIOS: Final = (
         ablation="doubt-is-remembered",
         expected=frozenset({"G1a"}),
         play=_doubt_forgotten,
+    ),
+    Scenario(
+        name="behind-a-failed-first-batch",
+        title="A producer's first batch is rejected, and a broker without state for it accepts the second",
+        source="KIP-360",
+        safeguard=ABLATIONS["first-batch-alone"].safeguard,
+        ablation="first-batch-alone",
+        expected=frozenset({"int-nonmonotonic-send", "nonmonotonic-send"}),
+        play=partial(_behind_a_failed_one, is_first=True),
+    ),
+    Scenario(
+        name="rejected-after-append",
+        title="The ISR shrinks after an append, and a record that is committed later is reported as not applied",
+        source="Jepsen on Redpanda 21.10.1",
+        safeguard=ABLATIONS["indefinite-after-append"].safeguard,
+        ablation="indefinite-after-append",
+        expected=frozenset({"G1a"}),
+        play=_isr_shrinks_after_append,
     ),
 )

@@ -9,6 +9,7 @@ from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
 from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.node.queues import Queues
+from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.actors import Actor
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
@@ -138,9 +139,10 @@ async def _accepted_after_its_release(stage: Stage) -> None:
     await worker.accept_directly(delivery, leader_id=successor)
 
 
-async def _written_by_a_former_leader(stage: Stage) -> None:
+async def _orders_apart_from_their_state(stage: Stage, ordered: Literal["key"] | None = None) -> tuple[int, int, int]:
+    """Create the topic. Returns the coordinator of the queue state, the leader and its follower."""
     await stage.create_topic("errands", stage.others())
-    await QueueWorker(stage, "first", "errands").open()
+    await QueueWorker(stage, "first", "errands", ordered).open()
     await stage.wait_until(
         lambda: stage.image.topic_by_name(QUEUE_TOPIC) is not None, "the queue state has a coordinator"
     )
@@ -149,6 +151,11 @@ async def _written_by_a_former_leader(stage: Stage) -> None:
     leader = stage.others(keeper, stage.controller())[0]  # What a controller says must reach the keeper.
     successor = stage.others(keeper, leader)[0]
     await stage.create_topic("orders", [leader, successor])
+    return keeper, leader, successor
+
+
+async def _written_by_a_former_leader(stage: Stage) -> None:
+    keeper, leader, successor = await _orders_apart_from_their_state(stage)
     writer = await stage.writer()
     await stage.send(writer, "orders", 2)
     worker = QueueWorker(stage, "worker", "orders")
@@ -185,6 +192,27 @@ async def _lead(stage: Stage, leader: int, *, instead_of: int) -> None:
 
     await stage.ask(move)
     await stage.wait_until(lambda: stage.leader_of("orders") == leader, "another node is the leader")
+
+
+async def _next_of_key_before_the_write(stage: Stage) -> None:
+    keeper, leader, _ = await _orders_apart_from_their_state(stage, "key")
+    writer = await stage.writer()
+    await stage.acked([writer.send("orders", key=b"customer") for _ in range(2)])
+    worker = QueueWorker(stage, "worker", "orders", ordered="key")
+    await worker.open()
+    delivery = await worker.take()
+    stage.hold(leader, keeper)
+    stage.world.driver.spawn(worker.settle(delivery, "accept"), name="accept")
+    await stage.sleep(200)
+    if worker.has_next:
+        await worker.take()
+    worker.kill()
+    stage.power_off(leader)
+    stage.release(leader, keeper)
+    await stage.running(leader)
+    worker = QueueWorker(stage, "successor", "orders", ordered="key")
+    await worker.open()
+    await worker.settle(await worker.take(), "accept")
 
 
 SCENARIOS: Final = (
@@ -226,6 +254,16 @@ SCENARIOS: Final = (
         ablation="queue-fencing",
         expected=frozenset({"acked-redelivered", "queue-went-back"}),
         play=_written_by_a_former_leader,
+        options=ONE_KEEPER,
+    ),
+    Scenario(
+        name="next-of-key-before-the-write",
+        title="A leader delivers a key's next record before the last outcome is stored, and fails",
+        source="a leader that can reach its workers but not the coordinator",
+        safeguard=ABLATIONS["queue-way-when-kept"].safeguard,
+        ablation="queue-way-when-kept",
+        expected=frozenset({"key-order"}),
+        play=_next_of_key_before_the_write,
         options=ONE_KEEPER,
     ),
 )

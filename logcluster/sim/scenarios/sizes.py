@@ -6,9 +6,11 @@ from typing import Final
 
 from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.client.client import Client
+from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.sim.workload.expensive import EXPENSIVE_NAMES, ExpensiveRequests
 
 PARTITION_COUNT: Final = 400
 WORK_FACTOR: Final = 60
@@ -42,6 +44,23 @@ def _term(stage: Stage) -> int:
     return node.controller.term
 
 
+async def _expensive_requests(stage: Stage) -> None:
+    requests = ExpensiveRequests(stage.ledger, stage.world.stream("expensive"), "expensive", timeout_ms=5_000)
+
+    async def send(client: Client) -> None:
+        await requests.prepare(client.admin, brokers=len(stage.world.nodes))
+        await stage.wait_until(
+            lambda: all(stage.log_is_there(node, requests.topic) for node in stage.others()), "the topic exists"
+        )
+        leader = client._open().connections.stubs(stage.partition(requests.topic).replicas[0])
+        for name in EXPENSIVE_NAMES:
+            await requests.produce(leader, name)
+        await requests.fetch(leader, 0)
+
+    with stage.counting_work():
+        await stage.ask(send)
+
+
 SCENARIOS: Final = (
     Scenario(
         name="large-topic",
@@ -53,5 +72,32 @@ SCENARIOS: Final = (
         play=_large_topic,
         patch=Patch(Edit(RoleChanges._work, "while self._due and not turns.is_full:", "while self._due:")),
         options=StageOptions(work_factor=WORK_FACTOR),
+    ),
+    Scenario(
+        name="many-tiny-records",
+        title="Validating a small batch of very many records blocks a broker",
+        source="a million empty records in 745 KiB",
+        safeguard=ABLATIONS["check-in-steps"].safeguard,
+        ablation="check-in-steps",
+        expected=frozenset({"turn-too-long"}),
+        play=_expensive_requests,
+    ),
+    Scenario(
+        name="large-typed-fetch",
+        title="Decoding very many records for one fetch blocks a broker",
+        source="a million empty records in 745 KiB",
+        safeguard=ABLATIONS["unpack-in-steps"].safeguard,
+        ablation="unpack-in-steps",
+        expected=frozenset({"turn-too-long"}),
+        play=_expensive_requests,
+    ),
+    Scenario(
+        name="many-expensive-batches",
+        title="Each step of a request is short, but all run in one turn and block a broker",
+        source="a million empty records in 745 KiB",
+        safeguard=ABLATIONS["full-turn-takes-no-more"].safeguard,
+        ablation="full-turn-takes-no-more",
+        expected=frozenset({"turn-too-long"}),
+        play=_expensive_requests,
     ),
 )

@@ -8,6 +8,7 @@ does, that the cluster converges, accepts a write, and returns every acknowledge
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
@@ -60,7 +61,7 @@ class StageOptions:
         brokers: the number of nodes. Each is both broker and controller.
         machines, racks: as in `WorldOptions`.
         settings: configuration keys that override the stage's defaults.
-        feature_level_max, work_factor: as in `WorldOptions`.
+        feature_level_max, work_factor, serves_kafka: as in `WorldOptions`.
     """
 
     brokers: int = 3
@@ -69,6 +70,7 @@ class StageOptions:
     settings: Mapping[str, Any] = field(default_factory=dict)
     feature_level_max: int = FEATURE_LEVEL_MAX
     work_factor: float = 0.0
+    serves_kafka: bool = False
 
 
 class Stage:
@@ -90,6 +92,7 @@ class Stage:
                 disk_latency_ms=(0.1, 0.5),
                 feature_level_max=options.feature_level_max,
                 work_factor=options.work_factor,
+                serves_kafka=options.serves_kafka,
             ),
         )
         self.findings: list[Finding] = []
@@ -137,6 +140,10 @@ class Stage:
     def close(self) -> None:
         """Give back what belongs to the interpreter."""
         self._failpoints.uninstall()
+
+    def counting_work(self) -> AbstractContextManager[None]:
+        """The block in which `turn-too-long` is checked."""
+        return self._invariants.counting()
 
     def find(self, name: str, detail: str, source: Source) -> None:
         """Note that something is wrong."""

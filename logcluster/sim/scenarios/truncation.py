@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.broker.replication.leadership import Leadership
 from logcluster.client.client import Client
+from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import ADMIN, Stage, StageOptions
 
@@ -105,6 +107,40 @@ def _has_proposal(stage: Stage, node: int) -> bool:
     return leader is not None and leader.pending is not None
 
 
+async def _late_data_of_a_deposed_leader(stage: Stage) -> None:
+    deposed, successor, follower = stage.others(stage.controller())
+    await stage.create_topic("orders", [deposed, successor, follower])
+    await stage.create_topic("invoices", [deposed, follower])  # keeps their stream open
+    writer = await stage.writer()
+    await stage.send(writer, "orders")
+    stage.hold(deposed, successor)
+    stage.hold(deposed, follower)
+    writer.send("orders")
+    await stage.wait_until(lambda: stage.log_end(deposed, "orders") == 2, "the record is appended")
+    writer.kill()
+
+    async def depose(client: Client) -> None:
+        await client.admin.move_partitions({("orders", 0): [successor, deposed, follower]})
+        await client.admin.elect_leaders([("orders", 0)])
+
+    def is_subscribed() -> bool:
+        role = stage.replica(successor, "orders").role
+        return isinstance(role, Leadership) and follower in role.subscriptions
+
+    await stage.ask(depose)
+    await stage.wait_until(is_subscribed, "the follower has agreed with the new leader")
+    await stage.sleep(5)
+    stage.cut(successor, follower)
+    stage.release(deposed, follower)
+    sent = (await stage.writer("later")).send("orders")
+    await stage.wait_until(lambda: stage.log_end(successor, "orders") == 2, "another record has the same offset")
+    stage.release(deposed, successor)
+    stage.release(follower, successor)
+    await stage.sleep(50)
+    stage.release(successor, follower)
+    await stage.acked([sent])
+
+
 SCENARIOS: Final = (
     Scenario(
         name="kip-101",
@@ -149,5 +185,15 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_deposed_leader_changes_the_set,
         options=StageOptions(settings={"broker.replica_lag_time_max_ms": 300, "broker.session_timeout_ms": 6_000}),
+    ),
+    Scenario(
+        name="late-data-of-deposed-leader",
+        title="A follower appends a deposed leader's delayed batch after it has agreed with the new leader",
+        source="KIP-320",
+        safeguard=ABLATIONS["deposed-leader-stream"].safeguard,
+        ablation="deposed-leader-stream",
+        expected=frozenset({"log-divergence"}),
+        play=_late_data_of_a_deposed_leader,
+        options=StageOptions(brokers=4),
     ),
 )

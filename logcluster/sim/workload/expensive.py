@@ -135,11 +135,12 @@ class ExpensiveRequests:
     async def act(self, leader: Stubs) -> None:
         """One request to the topic's leader: mostly to produce, else to fetch typed records."""
         if self._end_offset and self._rng.random() < FETCH_SHARE:
-            await self._fetch(leader)
+            await self.fetch(leader, self._rng.randrange(self._end_offset))
         else:
-            await self._produce(leader, self._rng.choice(EXPENSIVE_NAMES))
+            await self.produce(leader, self._rng.choice(EXPENSIVE_NAMES))
 
-    async def _produce(self, leader: Stubs, name: str) -> None:
+    async def produce(self, leader: Stubs, name: str) -> None:
+        """Send the request of this kind."""
         request = make_expensive(name, self.topic, self._rng, timeout_ms=self._timeout_ms)
         try:
             response: pb.ProduceResponse = await call(leader.data.Produce, request, timeout_ms=self._timeout_ms)
@@ -153,9 +154,8 @@ class ExpensiveRequests:
                 self._ledger.count("expensive", "ok")
                 self._end_offset = max(self._end_offset, ack.base_offset + 1)
 
-    async def _fetch(self, leader: Stubs) -> None:
-        """Read typed records from anywhere; a reader must get on."""
-        offset = self._rng.randrange(self._end_offset)
+    async def fetch(self, leader: Stubs, offset: int) -> None:
+        """Read typed records. The fetch must make progress."""
         request = pb.FetchRequest(max_bytes=TYPED_FETCH_SIZE_BYTES, format=pb.FETCH_FORMAT_RECORDS)
         request.partitions.add(topic=self.topic, partition=0, fetch_offset=offset, max_bytes=TYPED_FETCH_SIZE_BYTES)
         try:
