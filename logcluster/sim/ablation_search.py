@@ -10,22 +10,41 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
+from logcluster.sim.ablations.known_seeds import KNOWN_SEEDS
 from logcluster.sim.campaign import Job, Outcome
 from logcluster.sim.report import CLUSTER_KIND
+from logcluster.sim.scenarios import SCENARIOS
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """An ablation to catch: its name, the safeguard that it disables, and the findings that count as a catch."""
+    """An ablation to catch: its name, the safeguard that it disables, and the findings that count as a catch.
+
+    Args:
+        first_seed: where this search begins, if not where the others do.
+        scenario: a scenario to run instead of seeds. It must pass with the safeguard.
+    """
 
     name: str
     safeguard: str
     expected: tuple[str, ...]
     kind: str = CLUSTER_KIND
     options: Mapping[str, Any] = field(default_factory=dict)
+    first_seed: int | None = None
+    scenario: str | None = None
+
+
+def with_known_catch(target: Target) -> Target:
+    """Return the target with the scenario that catches it, or else with the seed that caught it last."""
+    for scenario in SCENARIOS.values():
+        if scenario.ablation == target.name and scenario.patch is None:
+            return replace(target, kind="scenario", scenario=scenario.name, expected=tuple(sorted(scenario.expected)))
+    if (known := KNOWN_SEEDS.get(target.name)) is None:
+        return target
+    return replace(target, first_seed=known.seed, options={"duration_ms": known.duration_ms, "brokers": known.brokers})
 
 
 @dataclass(slots=True)
@@ -89,6 +108,7 @@ class Search:
             "seconds": round(self.wall_ms / 1000, 1),
             "caught": self.seed is not None,
             "seed": self.seed,
+            "scenario": self.target.scenario,
             "other_findings": dict(sorted(self.others.items())),
         }
 
@@ -97,7 +117,10 @@ class AblationSearch:
     """A job source that runs the searches for several ablations in order."""
 
     def __init__(self, targets: Sequence[Target], *, seeds_first: int, seeds_max: int) -> None:
-        self.searches = [Search(target, seeds_first, seeds_first + seeds_max, seeds_first) for target in targets]
+        self.searches: list[Search] = []
+        for target in targets:
+            first = seeds_first if target.first_seed is None else target.first_seed
+            self.searches.append(Search(target, first, first + (1 if target.scenario else seeds_max), first))
         self._by_name = {search.target.name: search for search in self.searches}
 
     def next_job(self) -> Job | None:
@@ -107,12 +130,11 @@ class AblationSearch:
                 search.next_seed += 1
                 search.running.add(seed)
                 options = {**search.target.options, "ablation": search.target.name}
-                return Job(kind=search.target.kind, seed=seed, options=options)
+                return Job(kind=search.target.kind, seed=seed, name=search.target.scenario or "", options=options)
         return None
 
     def on_outcome(self, outcome: Outcome) -> None:
-        report = outcome.report()
-        self._by_name[outcome.job.options["ablation"]].record(report.seed, report.finding_names, outcome.wall_ms)
+        self._by_name[outcome.job.options["ablation"]].record(outcome.job.seed, _findings(outcome), outcome.wall_ms)
 
     @property
     def decided(self) -> int:
@@ -129,6 +151,14 @@ class AblationSearch:
     @property
     def all_caught(self) -> bool:
         return all(search.seed is not None for search in self.searches)
+
+
+def _findings(outcome: Outcome) -> Sequence[str]:
+    if outcome.job.kind != "scenario" or outcome.value is None:
+        return outcome.report().finding_names
+    if outcome.value["with_safeguard"]:
+        return ["fails-with-safeguard"]
+    return list(dict.fromkeys(finding["name"] for finding in outcome.value["without_safeguard"]))
 
 
 def markdown_table(rows: Sequence[Mapping[str, Any]]) -> str:

@@ -367,13 +367,19 @@ def ablate(
     ] = None,
     seeds: Annotated[
         int,
-        typer.Option("--seeds", min=1, help="Maximum number of seeds to try for each ablation, starting at seed 1."),
+        typer.Option(
+            "--seeds", min=1, help="Maximum number of seeds to try for each ablation, by default from seed 1."
+        ),
     ] = 1000,
     jobs: JobsOption = None,
     markdown: Annotated[
         Path | None,
         typer.Option("--markdown", metavar="FILE", help="Also write the results to this file as a Markdown table."),
     ] = None,
+    from_known: Annotated[
+        bool,
+        typer.Option("--known", help="Use each ablation's scenario, or start at the seed that is known to detect it."),
+    ] = False,
 ) -> None:
     """Verify that disabling each safeguard is detected.
 
@@ -383,7 +389,7 @@ def ablate(
     require_server_extra("logcluster sim")
     from logcluster.cli.sim import campaigns
     from logcluster.runtime.files import write_whole
-    from logcluster.sim.ablation_search import AblationSearch, Target, markdown_table
+    from logcluster.sim.ablation_search import AblationSearch, Target, markdown_table, with_known_catch
     from logcluster.sim.campaign import WorkerPool, processors
 
     known = campaigns.catalogue("ablations")
@@ -393,6 +399,8 @@ def ablate(
         for name, entry in known.items()
         if not names or name in names
     ]
+    if from_known:
+        targets = [with_known_catch(target) for target in targets]
     search = AblationSearch(targets, seeds_first=1, seeds_max=seeds)
     workers = WorkerPool(jobs or processors(), from_sources=True)
     with progress("ablations", total=len(targets), unit="ablations") as line, workers as pool:

@@ -7,14 +7,17 @@ from dataclasses import replace
 import pytest
 
 from logcluster.sim import ablations
+from logcluster.sim.ablations.known_seeds import KNOWN_SEEDS
 from logcluster.sim.run import RunOptions, run_seed
 
 SEEDS_MAX = 40
 """A change of the product changes what a seed does, so the search continues after the seed that is known to work."""
 
 
-def proves_in_seeds(name: str, first_seed: int, *, options: RunOptions) -> None:
-    for seed in range(first_seed, first_seed + SEEDS_MAX):
+def proves_in_seeds(name: str, *, workload: str) -> None:
+    known = KNOWN_SEEDS[name]
+    options = RunOptions(**known._asdict(), **{workload: True})
+    for seed in range(known.seed, known.seed + SEEDS_MAX):
         ablated = run_seed(replace(options, seed=seed, ablation=name))
         if {finding.name for finding in ablated.findings} & ablations.ABLATIONS[name].expected:
             assert run_seed(replace(options, seed=seed, plan=ablated.plan)).findings == ()

@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.ablation_search import AblationSearch, Target, markdown_table
+from logcluster.sim.ablation_search import AblationSearch, Target, markdown_table, with_known_catch
+from logcluster.sim.ablations import ABLATIONS
+from logcluster.sim.ablations.known_seeds import KNOWN_SEEDS
 from logcluster.sim.campaign import Job, Outcome
 
 FSYNC = Target("fsync", "on disk before the ack", ("durability-gap", "lost-write"))
@@ -81,3 +83,36 @@ def test_worker_that_dies_is_no_catch_and_no_lost_seed() -> None:
 
     assert search.searches[0].to_json()["other_findings"] == {"crash": 1}
     assert search.searches[0].is_decided
+
+
+def test_every_ablation_has_either_a_scenario_or_a_known_seed() -> None:
+    unscripted = [name for name in ABLATIONS if with_known_catch(Target(name, "", ())).scenario is None]
+
+    assert list(KNOWN_SEEDS) == unscripted
+
+
+def test_a_search_continues_after_a_known_seed_that_no_longer_catches() -> None:
+    name = "standby-seal-completed"
+    search = AblationSearch([with_known_catch(Target(name, "", ("lost-write",)))], seeds_first=1, seeds_max=2)
+    known, following = take(search, 10)
+
+    search.on_outcome(ended(known))
+    search.on_outcome(ended(following, "lost-write"))
+
+    assert {"seed": known.seed, **known.options} == {"ablation": name, **KNOWN_SEEDS[name]._asdict()}
+    assert (search.searches[0].seed, search.searches[0].seeds_needed) == (known.seed + 1, 2)
+
+
+@pytest.mark.parametrize(
+    ("with_safeguard", "without_safeguard", "is_caught"),
+    [([], ["lost-write"], True), ([], ["unseen"], False), (["lost-write"], ["lost-write"], False)],
+)
+def test_a_scenario_catches_only_what_the_safeguard_prevents(with_safeguard, without_safeguard, is_caught) -> None:
+    target = Target("fsync", "", ("lost-write",), kind="scenario", scenario="power-loss")
+    search = AblationSearch([target], seeds_first=1, seeds_max=100)
+    (job,) = take(search, 10)
+    sides = {"with_safeguard": with_safeguard, "without_safeguard": without_safeguard}
+
+    search.on_outcome(Outcome(job, {side: [{"name": name} for name in names] for side, names in sides.items()}, "", 1))
+
+    assert (job.name, search.decided, search.all_caught) == ("power-loss", 1, is_caught)

@@ -15,35 +15,34 @@ from logcluster.broker.tiering import garbage
 from logcluster.broker.tiering.writer import RemoteWriter
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.tiering.remote_log import RemoteLog
-from logcluster.sim.run import RunOptions
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
-proves = partial(proves_in_seeds, options=RunOptions(seed=0, tiering=True, duration_ms=4_000))
+proves = partial(proves_in_seeds, workload="tiering")
 
 
 def test_an_early_local_deletion_leaves_records_in_no_committed_place() -> None:
-    proves("tiering-commit-before-trim", 1)
+    proves("tiering-commit-before-trim")
 
 
 def test_an_early_deletion_of_objects_breaks_the_committed_manifest() -> None:
-    proves("tiering-commit-before-prune", 1)
+    proves("tiering-commit-before-prune")
 
 
 def test_an_upload_up_to_the_high_watermark_has_open_transactions() -> None:
-    proves("tiering-stable-offset", 1)
+    proves("tiering-stable-offset")
 
 
 def test_a_block_needs_its_aborted_transactions() -> None:
-    proves("tiering-aborted-in-blocks", 2)
+    proves("tiering-aborted-in-blocks")
 
 
 def test_a_new_leader_that_uploads_whole_segments_overlaps() -> None:
-    proves("tiering-upload-continues", 4)
+    proves("tiering-upload-continues")
 
 
 def test_a_deposed_leader_commits_unless_it_is_fenced() -> None:
-    proves("tiering-leader-epoch", 2)
+    proves("tiering-leader-epoch")
 
 
 def test_a_sweep_of_everything_unlisted_deletes_needed_objects(monkeypatch) -> None:
@@ -66,19 +65,19 @@ def test_a_sweep_of_everything_unlisted_deletes_needed_objects(monkeypatch) -> N
 
 
 def test_failed_uploads_remain_without_a_sweep() -> None:
-    proves("tiering-sweep", 1)
+    proves("tiering-sweep")
 
 
 def test_a_deleted_topic_leaves_objects_unless_they_are_swept() -> None:
-    proves("tiering-deleted-topics", 5)
+    proves("tiering-deleted-topics")
 
 
 def test_a_leader_that_does_not_ask_trims_for_replicas_without_the_store() -> None:
-    proves("tiering-shared-store", 1)
+    proves("tiering-shared-store")
 
 
 def test_the_local_start_hides_uploaded_records() -> None:
-    proves("tiering-readable-start", 1)
+    proves("tiering-readable-start")
 
 
 def test_a_late_manifest_brings_deleted_records_back() -> None:
@@ -87,7 +86,7 @@ def test_a_late_manifest_brings_deleted_records_back() -> None:
 
 
 def test_an_early_acknowledgement_precedes_the_committed_start() -> None:
-    proves("tiering-deletion-committed", 1)
+    proves("tiering-deletion-committed")
 
 
 def test_a_read_that_a_local_deletion_overtakes_goes_wrong() -> None:
@@ -112,8 +111,8 @@ def test_a_read_that_a_local_deletion_overtakes_goes_wrong() -> None:
 
 
 def test_a_local_lookup_by_time_skips_uploaded_records() -> None:
-    proves("tiering-time-in-store", 1)
+    proves("tiering-time-in-store")
 
 
 def test_an_unverified_block_is_served_with_its_damage() -> None:
-    proves("tiering-block-checksum", 1)
+    proves("tiering-block-checksum")

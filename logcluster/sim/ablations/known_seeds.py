@@ -1,0 +1,115 @@
+"""For each ablation without a scenario, a run that has caught it.
+
+A change of the product can change what a seed does, so a search only begins there. If `sim ablate --known -o json`
+needs many seeds for an ablation, enter the `seed` that it reports, or write a scenario.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+
+class KnownSeed(NamedTuple):
+    """Fields of `run.RunOptions`."""
+
+    seed: int
+    duration_ms: int = 8_000
+    brokers: int = 3
+
+
+KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
+    "directory-sync": KnownSeed(1),
+    "epochs-before-checkpoint": KnownSeed(2),
+    "high-watermark-freeze": KnownSeed(1),
+    "isr-shrink-after-commit": KnownSeed(1),
+    "isr-join-caught-up": KnownSeed(3),
+    "reports-after-agreement": KnownSeed(5),
+    "truncation-before-data": KnownSeed(4),
+    "election-from-isr": KnownSeed(1),
+    "vote-persistence": KnownSeed(17),
+    "log-freshness": KnownSeed(1),
+    "append-durability": KnownSeed(1),
+    "append-consistency-check": KnownSeed(1),
+    "duplicate-window": KnownSeed(1),
+    "producer-state-after-truncation": KnownSeed(1),
+    "retry-keeps-sequence": KnownSeed(1),
+    "reserve-for-others": KnownSeed(1),
+    "coordinator-store-of-one-boot": KnownSeed(1),
+    "partition-is-free-first": KnownSeed(1),
+    "two-step-revocation": KnownSeed(1),
+    "commit-what-came-back": KnownSeed(1),
+    "commit-what-was-handed-out": KnownSeed(8),
+    "schedule-flight": KnownSeed(1),
+    "schedule-memory": KnownSeed(2),
+    "schedule-on-its-way": KnownSeed(1),
+    "recurring-one-write": KnownSeed(1),
+    "recurring-replace": KnownSeed(3),
+    "recurring-version": KnownSeed(1),
+    "queue-answer-when-kept": KnownSeed(1),
+    "queue-history-kept": KnownSeed(1),
+    "queue-enrolment": KnownSeed(1),
+    "kafka-answer-order": KnownSeed(1),
+    "classic-commit-fence": KnownSeed(2),
+    "classic-leader-assigns": KnownSeed(2),
+    "classic-new-assignment": KnownSeed(1),
+    "move-waits-for-target": KnownSeed(3),
+    "removal-after-registration": KnownSeed(1),
+    "missed-removal": KnownSeed(4),
+    "confirm-after-commit": KnownSeed(1, duration_ms=3_000),
+    "relay-retry-same-numbers": KnownSeed(1, duration_ms=3_000),
+    "bind-barrier": KnownSeed(1, duration_ms=3_000),
+    "redelivery-reservation": KnownSeed(1, duration_ms=3_000),
+    "route-before-finish": KnownSeed(10, duration_ms=3_000),
+    "flush-after-store": KnownSeed(12, duration_ms=3_000),
+    "credit-counts-sent": KnownSeed(2, duration_ms=3_000),
+    "mqtt-packet-id-stored": KnownSeed(1, duration_ms=4_000),
+    "mqtt-forward-stored-sequence": KnownSeed(3, duration_ms=4_000),
+    "mqtt-cursor-with-inbox": KnownSeed(1, duration_ms=4_000),
+    "mqtt-split-record-resumes": KnownSeed(3, duration_ms=4_000),
+    "mqtt-release-before-pubrel": KnownSeed(9, duration_ms=4_000),
+    "mqtt-listener-knows-repeats": KnownSeed(1, duration_ms=4_000),
+    "mqtt-takeover-fences": KnownSeed(6, duration_ms=4_000),
+    "mqtt-will-of-dead-broker": KnownSeed(1, duration_ms=4_000),
+    "mqtt-subscribe-at-log-end": KnownSeed(22, duration_ms=4_000),
+    "mqtt-retained-before-store": KnownSeed(4, duration_ms=4_000),
+    "sqs-lease-before-answer": KnownSeed(1, duration_ms=4_000),
+    "sqs-change-before-answer": KnownSeed(1, duration_ms=4_000),
+    "sqs-delete-before-answer": KnownSeed(1, duration_ms=4_000),
+    "sqs-tracked-leases-loaded": KnownSeed(1, duration_ms=4_000),
+    "sqs-lease-runs-loaded": KnownSeed(1, duration_ms=4_000),
+    "sqs-receipt-mac": KnownSeed(2, duration_ms=4_000),
+    "sqs-group-lock": KnownSeed(2, duration_ms=4_000),
+    "sqs-message-ids-rebuilt": KnownSeed(1, duration_ms=4_000),
+    "sqs-duplicate-awaits-original": KnownSeed(1, duration_ms=4_000),
+    "sqs-deletion-delay": KnownSeed(2, duration_ms=4_000),
+    "sqs-delay-header": KnownSeed(2, duration_ms=4_000),
+    "sqs-purge-includes-leases": KnownSeed(3, duration_ms=4_000),
+    "sqs-polls-woken": KnownSeed(1, duration_ms=4_000),
+    "tiering-commit-before-trim": KnownSeed(1, duration_ms=4_000),
+    "tiering-commit-before-prune": KnownSeed(1, duration_ms=4_000),
+    "tiering-stable-offset": KnownSeed(1, duration_ms=4_000),
+    "tiering-aborted-in-blocks": KnownSeed(2, duration_ms=4_000),
+    "tiering-upload-continues": KnownSeed(4, duration_ms=4_000),
+    "tiering-leader-epoch": KnownSeed(2, duration_ms=4_000),
+    "tiering-sweep-spares-uploads": KnownSeed(8),
+    "tiering-sweep": KnownSeed(1, duration_ms=4_000),
+    "tiering-deleted-topics": KnownSeed(5, duration_ms=4_000),
+    "tiering-shared-store": KnownSeed(1, duration_ms=4_000),
+    "tiering-readable-start": KnownSeed(1, duration_ms=4_000),
+    "tiering-deletion-committed": KnownSeed(1, duration_ms=4_000),
+    "tiering-time-in-store": KnownSeed(1, duration_ms=4_000),
+    "tiering-block-checksum": KnownSeed(8, duration_ms=4_000),
+    "standby-read-only": KnownSeed(1, duration_ms=3_000, brokers=1),
+    "standby-append-fenced": KnownSeed(13, duration_ms=3_000, brokers=1),
+    "standby-alter-fenced": KnownSeed(6, duration_ms=3_000, brokers=1),
+    "standby-create-fenced": KnownSeed(36, duration_ms=3_000, brokers=1),
+    "standby-markers-wait": KnownSeed(3, duration_ms=3_000, brokers=1),
+    "standby-seal-waits": KnownSeed(3, duration_ms=3_000, brokers=1),
+    "standby-seal-completed": KnownSeed(118, duration_ms=3_000, brokers=1),
+    "standby-transactions-ended": KnownSeed(3, duration_ms=3_000, brokers=1),
+    "standby-source-frozen": KnownSeed(2, duration_ms=3_000, brokers=1),
+    "standby-last-cut": KnownSeed(2, duration_ms=3_000, brokers=1),
+    "standby-state-imported": KnownSeed(2, duration_ms=3_000, brokers=1),
+    "standby-state-cleared": KnownSeed(2, duration_ms=3_000, brokers=1),
+}
