@@ -158,8 +158,8 @@ def _suites(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
 
 
 def _simulator(seed: int) -> Iterator[Part]:
-    for number, names in _shards(list(ABLATIONS), len(ABLATIONS) / 6):
-        step = _step("logcluster sim ablate", *names)
+    for number, names in _shards(list(ABLATIONS), len(ABLATIONS) / 80):
+        step = _step("logcluster sim ablate --known -o json", *names)
         yield Part(f"ablations/{number}", [step], read=readers.counted("ablations caught", len(names)))
     flags = [field.name for field in dataclasses.fields(RunOptions) if field.default is False]
     first = seed * 10_000
@@ -175,7 +175,7 @@ def _simulator(seed: int) -> Iterator[Part]:
 
 def _seeds(group: str, workload: str, seeds: range) -> Iterator[Part]:
     flags = {"default": "", "mixed": MIXED}.get(workload, f"--{workload}")
-    size = 50 if workload in ("standby", "mixed") else 100
+    size = 20 if workload in ("standby", "mixed", "tiering") else 40
     for number, start in enumerate(range(0, len(seeds), size), 1):
         some = seeds[start : start + size]
         words = f"logcluster sim run --seeds {some[0]}..{some[-1]} {flags} --keep-going --jobs 1"
