@@ -16,6 +16,7 @@ import asyncio
 import contextlib
 import hashlib
 import heapq
+import inspect
 import random
 import struct
 from asyncio import base_events, events
@@ -372,7 +373,9 @@ def close_task(task: asyncio.Task[Any]) -> None:
         return
     task._log_destroy_pending = False  # type: ignore[attr-defined]
     chain: list[Any] = [task.get_coro()]
-    while asyncio.iscoroutine(awaited := getattr(chain[-1], "cr_await", None)):
+    # A compiled coroutine is closed by its caller. Closing it again raises an error that mypyc never clears, and
+    # that becomes the context of every later exception.
+    while inspect.iscoroutine(awaited := getattr(chain[-1], "cr_await", None)):
         chain.append(awaited)
     # An inner frame can outlive the outer ones: an exit stack that is being closed goes on to its next callback.
     for coroutine in chain:

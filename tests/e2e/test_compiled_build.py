@@ -37,6 +37,27 @@ assert read_request(bytearray(request.SerializeToString())) == request
 assert read_response(bytearray(response.SerializeToString())) == response
 """
 """The lane gives them as `bytearray`."""
+KILLED_TASK = """
+import asyncio, sys
+from logcluster.rpc.lane.streams import MessageStream
+from logcluster.sim.event_loop import close_task
+
+class Stream(MessageStream):
+    pass
+
+async def read():
+    Stream.__abstractmethods__ = frozenset()
+    stream = Stream()
+    stream.open_inbox(1)
+    await stream.next_message()
+
+loop = asyncio.new_event_loop()
+task = loop.create_task(read())
+loop.run_until_complete(asyncio.sleep(0))
+assert not task.done(), task
+close_task(task)
+assert sys.exception() is None
+"""
 WORK = """
 import asyncio
 import logcluster
@@ -96,4 +117,5 @@ def test_the_compiled_build_says_so_and_works(compiled: Path) -> None:
     assert run(compiled, "-c", WORK).strip().endswith(".so")
     run(compiled, "-c", WEAK_REFERENCE)
     run(compiled, "-c", LARGE_MESSAGES)
+    run(compiled, "-c", KILLED_TASK)
     assert "no failures" in run(compiled, "-m", "logcluster", "sim", "run", "--seeds", "1..8")
