@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+import grpc
 import pytest
 from support.client.fake_cluster import FakeCluster
 from support.client.forks import CHILD_MS_MAX, in_child
@@ -132,7 +133,8 @@ async def test_clients_made_before_a_fork_and_opened_after_it_draw_different_num
     assert len({in_child(lambda: asyncio.run(draw())) for _ in range(3)}) == 3
 
 
-async def test_grpc_is_refused_in_a_child_whose_parent_had_channels_open(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.skipif(grpc.__version__.startswith("1.71."), reason="grpcio 1.71 sometimes aborts or hangs in fork()")
+async def test_grpc_is_refused_in_a_child_whose_parent_had_channels_open() -> None:
     async def connect() -> None:
         async with logcluster.connect("127.0.0.1:1", transport="grpc", connect_timeout_ms=1):
             pass
