@@ -104,7 +104,10 @@ class Runner:
         self._running: list[Attempt] = []
         self.signals: list[int] = []
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # nohup
+            if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
+                # Under nohup. Children inherit SIG_IGN but not a handler, and some tests send SIGHUP.
+                signal.signal(number, lambda _received, _frame: None)
+            else:
                 signal.signal(number, lambda received, _frame: self.signals.append(received))
         if sys.platform == "linux":  # detached brokers become children of this process instead of init
             ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)

@@ -147,3 +147,12 @@ def test_an_interrupt_leaves_no_process_and_no_result(root: Path, number: int) -
     assert process.returncode == 128 + number
     assert not any(psutil.pid_exists(int(pid)) for pid in (root / "build/pids").read_text().split())
     assert states(root, "ab") == ["pending", "pending"]
+
+
+def test_under_nohup_the_runner_ignores_a_hangup_but_its_parts_do_not(root: Path) -> None:
+    script = "kill -HUP $PPID; ! sh -c 'kill -HUP $$'"
+    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        run(root, f"part('a', {script!r})", status=0)
+    finally:
+        signal.signal(signal.SIGHUP, previous)
