@@ -263,9 +263,12 @@ def scenario_row(scenario: Any, outcome: Outcome) -> dict[str, Any]:
         return {**row, "with_safeguard": None, "without_safeguard": None, "passed": False, "detail": outcome.trouble}
     sides = {side: outcome.value[side] for side in ("with_safeguard", "without_safeguard")}
     row |= {side: list(dict.fromkeys(finding["name"] for finding in found)) for side, found in sides.items()}
-    row["passed"] = not sides["with_safeguard"] and bool(sides["without_safeguard"])
+    row["passed"] = not sides["with_safeguard"] and not scenario.expected.isdisjoint(row["without_safeguard"])
     if sides["with_safeguard"]:
         row["detail"] = "; ".join(f"{finding['name']}: {finding['detail']}" for finding in sides["with_safeguard"])
-    elif not row["passed"]:
+    elif not sides["without_safeguard"]:
         row["detail"] = "no failure was detected without the safeguard"
+    elif not row["passed"]:
+        expected, found = " or ".join(sorted(scenario.expected)), ", ".join(row["without_safeguard"])
+        row["detail"] = f"expected {expected} without the safeguard, but found {found}"
     return row

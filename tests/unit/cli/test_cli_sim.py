@@ -69,7 +69,8 @@ def run_core(job):
 
 def run_scenario(job):
     finding = {"name": "lost-write", "detail": "gone"}
-    sides = {"good": ([], [finding]), "harmless": ([], []), "broken": ([finding], [finding])}[job["name"]]
+    sides = {"good": ([], [finding]), "harmless": ([], []), "broken": ([finding], [finding]),
+             "unrelated": ([], [{"name": "crash", "detail": "TypeError"}])}[job["name"]]
     return {"with_safeguard": sides[0], "without_safeguard": sides[1]}
 
 def run(job):
@@ -101,8 +102,8 @@ def sim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Invoke:
             "harmless": FakeAblation("nothing | at all", frozenset({"duplicate"})),
         },
         "scenarios": {
-            name: SimpleNamespace(name=name, title=f"the {name} one", source="KIP-101")
-            for name in ("good", "harmless", "broken")
+            name: SimpleNamespace(name=name, title=f"the {name} one", source="KIP-101", expected={"lost-write"})
+            for name in ("good", "harmless", "broken", "unrelated")
         },
     }
     real = campaigns.catalogue
@@ -340,7 +341,8 @@ def test_scenarios_pass_with_and_fail_without_their_safeguard(sim: Invoke) -> No
     rows = {row["name"]: row for row in json.loads(shown.stdout)}
 
     assert shown.exit_code == 1
-    assert {name: row["passed"] for name, row in rows.items()} == {"good": True, "harmless": False, "broken": False}
+    assert [name for name, row in rows.items() if row["passed"]] == ["good"]
+    assert rows["unrelated"]["detail"] == "expected lost-write without the safeguard, but found crash"
     assert rows["broken"]["detail"] == "lost-write: gone"
     assert "no failure was detected" in rows["harmless"]["detail"]
     assert sim("scenario", "good").exit_code == 0
