@@ -79,7 +79,7 @@ async def test_open_pages_follow_a_killed_broker_and_a_whole_outage_without_a_re
         await overview.goto("/")
         await broker.goto("/brokers/1")
         await overview.evaluate("window.isSameDocument = true")
-        await expect(overview.get_by_text("3 of 3")).to_be_visible()
+        await expect(overview.get_by_text("3 of 3", exact=True)).to_be_visible()
 
         await cluster.kill(1)
         await expect(overview.get_by_role("heading", name="The cluster is unhealthy")).to_be_visible()
@@ -89,7 +89,7 @@ async def test_open_pages_follow_a_killed_broker_and_a_whole_outage_without_a_re
         await check_page(overview)
         await check_page(broker)
         await cluster.start(1)
-        await expect(overview.get_by_text("3 of 3")).to_be_visible()
+        await expect(overview.get_by_text("3 of 3", exact=True)).to_be_visible()
         await expect(broker.locator("#page-badges")).to_contain_text("Active")
 
         for broker_id in cluster.broker_ids:
@@ -101,7 +101,7 @@ async def test_open_pages_follow_a_killed_broker_and_a_whole_outage_without_a_re
         for broker_id in cluster.broker_ids:
             await cluster.start(broker_id, wait=False)
         await cluster.wait_ready()
-        await expect(overview.get_by_text("3 of 3")).to_be_visible()
+        await expect(overview.get_by_text("3 of 3", exact=True)).to_be_visible()
         await expect(overview.get_by_text("The cluster is not responding")).to_be_hidden()
         assert await overview.evaluate("window.isSameDocument")
 

@@ -172,6 +172,7 @@ def test_a_wheel_built_from_the_copied_files_has_the_license_and_generates_every
     assert in_wheel == in_checkout != set()
     installed = (
         f"import sys, sysconfig; sysconfig.get_config_vars()['base'] = {str(data)!r}; "
+        f"sys.path.insert(0, {str(prefix)!r}); "
         f"import logcluster.__main__ as program; assert program.__file__.startswith({str(prefix)!r}); program.main()"
     )
     for kind in ("monitoring", "k8s"):
