@@ -16,7 +16,6 @@ import asyncio
 import contextlib
 import hashlib
 import heapq
-import inspect
 import random
 import struct
 from asyncio import base_events, events
@@ -373,14 +372,21 @@ def close_task(task: asyncio.Task[Any]) -> None:
         return
     task._log_destroy_pending = False  # type: ignore[attr-defined]
     chain: list[Any] = [task.get_coro()]
-    # A compiled coroutine is closed by its caller. Closing it again raises an error that mypyc never clears, and
-    # that becomes the context of every later exception.
-    while inspect.iscoroutine(awaited := getattr(chain[-1], "cr_await", None)):
+    while asyncio.iscoroutine(awaited := getattr(chain[-1], "cr_await", None)):
         chain.append(awaited)
     # An inner frame can outlive the outer ones: an exit stack that is being closed goes on to its next callback.
     for coroutine in chain:
-        for _ in range(_CLOSE_ATTEMPTS_MAX):
-            # A frame that awaits in its cleanup says so with RuntimeError, and is closed again from there.
-            with contextlib.suppress(BaseException):
-                coroutine.close()
-                break
+        # If `close` of a compiled coroutine raises, mypyc leaves the error as the current exception, and it becomes the
+        # context of every later one. The end of an `except` block restores the previous state.
+        try:
+            raise GeneratorExit
+        except GeneratorExit:
+            _close(coroutine)
+
+
+def _close(coroutine: Coroutine[Any, Any, Any]) -> None:
+    for _ in range(_CLOSE_ATTEMPTS_MAX):
+        # A frame that awaits in its cleanup says so with RuntimeError, and is closed again from there.
+        with contextlib.suppress(BaseException):
+            coroutine.close()
+            return
