@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import functools
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -73,7 +74,8 @@ def generated_by_0_2_0(directory: Path, *options: str) -> Path:
         source.mkdir()
         subprocess.run(["tar", "-x", "-C", str(source)], input=archive.stdout, check=True)
     command = [sys.executable, "-m", "logcluster", "generate", "k8s", str(directory), "--image", "logcluster:0.2.0"]
-    subprocess.run([*command, *options], cwd=source, capture_output=True, check=True)
+    environment = os.environ | {"PYTHONPATH": str(source)}
+    subprocess.run([*command, *options], cwd=source, env=environment, capture_output=True, check=True)
     return directory
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import re
 import shutil
 import subprocess
@@ -173,7 +174,10 @@ def test_a_port_that_is_added_to_the_chart_reaches_the_components(tmp_path: Path
     table = tmp_path / "deploy/helm/logcluster/templates/_ports.tpl"
     row = "- {name: new, port: 6600, for: [clients], external: 6700, nodePort: 7}\n"
     table.write_text(re.sub(r"(?m)^(?=- \{name: kafka,)", row, table.read_text()))
-    subprocess.run([sys.executable, "-m", "scripts.manifests"], cwd=tmp_path, check=True, capture_output=True)
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+    subprocess.run(
+        [sys.executable, "-m", "scripts.manifests"], cwd=tmp_path, env=environment, check=True, capture_output=True
+    )
     components = tmp_path / "deploy/k8s/components"
     assert "containerPort: 6610" in (components / "second-broker/processes.yaml").read_text()
     assert "containerPort: 6710" in (components / "second-broker/external-ports.yaml").read_text()
