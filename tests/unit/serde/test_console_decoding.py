@@ -44,6 +44,9 @@ async def test_pages_wait_once_for_a_silent_registry(mock, decoder, clock, monke
     monkeypatch.setattr(asyncio, "wait", None)
     assert "not responded yet" in (await decoder.decode([row(prefix_of(2))], is_list=True)).problem
     monkeypatch.undo()
+    # anyio 4.14 leaves the socket to the garbage collector if the lookup is cancelled while it connects.
+    while not mock.requests:
+        await asyncio.sleep(0.01)
 
 
 async def test_a_denial_is_told_apart_from_an_unknown_id(mock, decoder):
