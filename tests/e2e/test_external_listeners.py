@@ -303,7 +303,8 @@ async def test_addresses_take_effect_when_an_upgrade_raises_the_level_and_old_cl
     release = take_release(tmp_path / "release", commit)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(processes, "logcluster", SimpleNamespace(__file__=str(release / "logcluster" / "__init__.py")))
-        async with nat_cluster(tmp_path, {}, is_exposed=False) as cluster:
+        without_newer_ports = {"listeners": dict.fromkeys(("amqp_port", "mqtt_port", "sqs_port"))}
+        async with nat_cluster(tmp_path, without_newer_ports, is_exposed=False) as cluster:
             patch.undo()
             async with logcluster.connect(cluster.internal) as inside:
                 await inside.admin.create_topic("orders", partitions=3, replication_factor=3)
