@@ -120,7 +120,10 @@ class Terminal:
         self._descriptor, other_end = os.openpty()
         settings = {"PS1": "<exit $?>", "PS2": "", "TERM": "dumb", "NO_COLOR": "1", "HISTFILE": ""}
         self._shell = subprocess.Popen(
-            [sys.executable, "-c", SHELL], stdin=other_end, cwd=directory, env={**environment, **settings}
+            [sys.executable, "-c", SHELL],
+            stdin=other_end,
+            cwd=directory,
+            env={**environment, **settings, "PYTHONSAFEPATH": ""},
         )
         os.close(other_end)
         self._read_to_prompt([])
