@@ -182,6 +182,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
             FailedReplica(topic_id=TopicId(item.topic_id), partition=item.partition, leader_epoch=item.leader_epoch)
             for item in request.failed_replicas
         ),
+        torn_logs={(TopicId(item.topic_id), item.partition): item.end_offset for item in request.torn_logs},
         feature_level_max=request.feature_level_max or FEATURE_LEVEL_MIN,
         disk_full=request.disk_full,
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},

@@ -172,6 +172,7 @@ PROBES: Final[Mapping[str, str]] = {
     "controller.election.in_sync_replica": "another in-sync replica was elected leader",
     "controller.election.in_sync_replicas_inactive": "there are in-sync replicas, and none of them is active",
     "controller.election.eligible_replica": "the ISR was empty, and an eligible leader replica was elected",
+    "controller.election.torn_log_waits": "an election waited because the active eligible replicas may be torn",
     "controller.election.last_known_leader": (
         "no replica was in sync or eligible, and the last known leader was elected"
     ),

@@ -111,7 +111,7 @@ class BrokerCore:
             demands_proof_of_nodes=config.demands_proof_of_nodes,
             lacks_object_store=not config.tiering.url,
         )
-        return BrokerLifecycle(
+        lifecycle = BrokerLifecycle(
             identity=identity,
             previous_broker_epoch=self.logs.previous_broker_epoch,
             client=self.client,
@@ -123,6 +123,8 @@ class BrokerCore:
             failed_replicas=lambda: self.replicas.failed_replicas,
             is_disk_full=lambda: self.logs.space.room >= DiskSpaceLevel.FULL,
         )
+        lifecycle.torn_logs = self.logs.torn_logs
+        return lifecycle
 
     def _build_replicas(self, environment: Environment, channels: ChannelPool) -> ReplicaManager:
         replicas = ReplicaManager(

@@ -217,6 +217,7 @@ def _controller_config(environment: Environment, config: NodeConfig) -> Controll
         cluster_id=config.cluster.id,
         session_timeout_ms=config.broker.session_timeout_ms,
         disconnect_grace_ms=config.broker.disconnect_grace_ms,
+        torn_log_wait_ms=config.broker.torn_log_wait_ms,
         voter_heartbeat_interval_ms=config.quorum.heartbeat_interval_ms,
         leader_rebalance_interval_ms=config.broker.leader_rebalance_interval_ms,
         auto_upgrade=config.cluster.auto_upgrade,

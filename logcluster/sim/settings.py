@@ -32,6 +32,7 @@ def draw_world_options(rng: random.Random, *, brokers: int) -> WorldOptions:
         "broker.heartbeat_interval_ms": heartbeat_ms,
         "broker.session_timeout_ms": heartbeat_ms * rng.choice((3, 5, 8)),
         "broker.disconnect_grace_ms": rng.choice((50, 300, 1_000)),
+        "broker.torn_log_wait_ms": 2_000,
         "broker.replica_lag_time_max_ms": rng.choice((500, 1_500, 4_000, 10_000)),
         "broker.retention_check_interval_ms": rng.choice((300, 2_000, 300_000)),
         "broker.leader_rebalance_interval_ms": rng.choice((500, 2_000, 10_000)),

@@ -7,7 +7,7 @@ applies:
     finding                                                 meaning                                action
     only zeros follow, in the last segment                  preallocated, never written            the log ends there
     it is below the recovery point                          synced data is damaged                 CorruptLog
-    no valid batch follows                                  a torn tail, never acknowledged        truncate
+    no valid batch follows                                  a torn tail                            truncate
     a valid batch follows, unsynced data may be lost        writes reached the disk out of order   truncate
     a valid batch follows, nothing unsynced can be lost     stored data is damaged                 CorruptLog
 
@@ -15,6 +15,8 @@ Unsynced data can be lost only if the machine's boot ID has changed since the lo
 modifies a byte: the replica goes offline and is fetched again (promise P8). Indexes and epochs are derived data, and
 are rebuilt from the batch headers if they are missing or inconsistent. Below the recovery point the stored epochs are
 known to be correct, so a mismatch there means that the batch is damaged.
+
+Corruption can look like either of the cases that truncate, so the log is first marked as torn (see `torn_mark`).
 
 Recovered data is made durable before it is used. Without a reboot, a sync is not enough, because an earlier sync may
 have failed (see `rewriting`). Every batch above the recovery point is therefore rewritten as it was read, and a
@@ -49,6 +51,7 @@ from logcluster.storage.merging import finish_merge
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.rewriting import Rewriting
 from logcluster.storage.segment import DELETED_SUFFIX, LOG_SUFFIX, Segment
+from logcluster.storage.torn_mark import mark_torn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -261,6 +264,7 @@ class LogRecovery:
         has_junk = scan.problem is not None and not _is_zero(file, scan.position, file_size_bytes)
         if has_junk or (following and segment.next_offset != following[0]):
             self._judge(file, scan, file_size_bytes, following, segment.next_offset)
+            mark_torn(self._filesystem, self._directory)
             self._log.cut_bytes += file_size_bytes - scan.position if has_junk else 0
             if has_junk:
                 probe("storage.recovery.torn_tail_cut")

@@ -115,6 +115,8 @@ class BrokerLifecycle:
         """What the partitions take that are led here, by topic prefix; every heartbeat carries it."""
         self.waiting_use: Callable[[], Mapping[str, int]] = dict
         """Returns the storage used by the scheduled and prepared records that this broker coordinates."""
+        self.torn_logs: Callable[[], Mapping[TopicIdPartition, int]] = dict
+        """Returns the end offsets of the torn logs. It must be set before the first heartbeat."""
         self.on_exhausted: Callable[[Iterable[str], Iterable[str]], None] = lambda exhausted, reserved: None
         """Called for every response with the topic prefixes that have no room; see `StorageUses`."""
         self._identity = identity
@@ -400,6 +402,10 @@ class BrokerLifecycle:
                         topic_id=key.topic_id, partition=key.partition, leader_epoch=leader_epoch
                     )
                     for key, leader_epoch in self._failed_replicas().items()
+                ],
+                torn_logs=[
+                    controller_pb2.TornLog(topic_id=key.topic_id, partition=key.partition, end_offset=end_offset)
+                    for key, end_offset in self.torn_logs().items()
                 ],
                 feature_level_max=self._identity.feature_level_max,
                 disk_full=self._is_disk_full(),

@@ -139,9 +139,12 @@ class HostedPartitions:
         Raises:
             StorageFailure: the disk failed.
         """
+        torn = self._log_manager.torn_logs()
         async for some in in_turns(list(self._log_manager.logs()), self._host.clock):
             loaded = await disk.run(partial(_load_all, some, self._host.clock.monotonic_ms()))
             for stored, producers in zip(some, loaded, strict=True):
+                if stored.topic_id_partition in torn:
+                    log.warning("log_torn", partition=str(stored.topic_partition), end_offset=stored.log_end_offset)
                 if isinstance(producers, CorruptLog):
                     log.error("log_damaged", partition=str(stored.topic_partition), error=producers.message)
                 else:
@@ -182,6 +185,10 @@ class HostedPartitions:
         self._by_topic.setdefault(topic.name, {})[registration.partition] = partition
         self.update_remote_log(key)
         return partition
+
+    def note_in_sync(self, key: TopicIdPartition) -> None:
+        """The replica is in the ISR, so its log no longer counts as torn."""
+        self._log_manager.clear_torn(key)
 
     def update_remote_log(self, key: TopicIdPartition) -> None:
         """Give a partition the state of its records in the object store, if it is hosted and has to do with one."""

@@ -27,7 +27,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.removals import ReplicaRemovals, succeeds
 from logcluster.broker.replication.role_events import RoleEvents
 from logcluster.broker.replication.streams import LeaderStreams
-from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
+from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.copies import copy_throttle
 from logcluster.core.replication.in_sync import LeaderSettings
@@ -247,6 +247,11 @@ class RoleChanges:
             self._stop_hosting(partition, registration)
             self._removals.delete(key)
             return
+        self._change_role(partition, topic, registration)
+
+    def _change_role(self, partition: Partition, topic: TopicImage, registration: PartitionRegistration) -> None:
+        if self._broker_id in registration.in_sync_replicas:
+            self._hosted.note_in_sync(partition.log.topic_id_partition)
         known_epoch = partition.role.leader_epoch
         if known_epoch is not None and registration.leader_epoch < known_epoch:
             probe("broker.metadata.older_leader_epoch_ignored")

@@ -177,6 +177,7 @@ class Brokers:
         )
         failed = {(item.topic_id, item.partition): item.leader_epoch for item in request.failed_replicas}
         has_recovered = self._sessions.note_damaged(broker.broker_id, failed)
+        may_elect = self._sessions.torn.note(broker.broker_id, request.torn_logs, now_ms=now_ms)
         records: list[MetadataRecord] = []
         begun: BulkChangePurpose | None = None
         is_fenced = broker.is_fenced
@@ -204,11 +205,10 @@ class Brokers:
                 begun = BulkChangePurpose.FILL_VACANCIES
                 records = self._unfence(broker)
                 is_fenced = False
-            elif has_recovered:
+            elif has_recovered or may_elect:
                 begun = BulkChangePurpose.FILL_VACANCIES
-                records = self._bulk_changes.fill_vacancies(
-                    broker.broker_id, is_activated=False, reason=f"broker {broker.broker_id} is repaired"
-                )
+                reason = f"broker {broker.broker_id} {'is repaired' if has_recovered else 'has reported its logs'}"
+                records = self._bulk_changes.fill_vacancies(broker.broker_id, is_activated=False, reason=reason)
             records += self._take_offline(broker.broker_id, failed)
             if not records and self._sessions.note_full(broker.broker_id, is_full=request.disk_full):
                 begun = BulkChangePurpose.MAKE_ROOM

@@ -122,8 +122,7 @@ class BulkChanges:
         """Who can lead, once the named broker is in its new state."""
         return LiveBrokers.of(
             self._state.image.brokers,
-            damaged=self._sessions.damaged,
-            full=self._sessions.full,
+            self._sessions,
             activated=activated,
             deactivated=deactivated,
             drained=drained,
@@ -208,8 +207,13 @@ class BulkChanges:
             def change(partition: PartitionRegistration) -> PartitionChangeRecord | None:
                 return self._without(broker_id, partition, live, rules, copy=copy, reason=reason)
 
-            # Damage is a matter of single partitions.
-            return change if self._sessions.damaged else DecisionCache(change).change
+            cached = DecisionCache(change).change
+
+            def decide(partition: PartitionRegistration) -> PartitionChangeRecord | None:
+                key = (partition.topic_id, partition.partition)
+                return change(partition) if key in live.damaged or live.torn.concerns(key) else cached(partition)
+
+            return decide
 
         bulk_change = BulkChange(self._led_first(broker_id), begin_step, owner=owner)
         return self._begin(BulkChangePurpose.LEAVE, broker_id, bulk_change)

@@ -74,6 +74,7 @@ class ControllerConfig:
         cluster_id: the id for a new cluster; an existing cluster keeps its own.
         session_timeout_ms: a broker that sends no heartbeat for this long is fenced.
         disconnect_grace_ms: a broker whose connection broke is fenced after this long.
+        torn_log_wait_ms: how long a torn log waits for other eligible replicas (see `torn_logs`).
         voter_heartbeat_interval_ms: the interval at which the other voters respond.
         leader_rebalance_interval_ms: a preferred leader leads again at most this long after it is back in sync; None
             disables rebalancing.
@@ -88,6 +89,7 @@ class ControllerConfig:
     cluster_id: str
     session_timeout_ms: int = 1_500
     disconnect_grace_ms: int = 300
+    torn_log_wait_ms: int = 30_000
     voter_heartbeat_interval_ms: int = 100
     leader_rebalance_interval_ms: int | None = 10_000
     trust_synced_logs: bool = True
@@ -123,6 +125,7 @@ class Controller:
             now_ms=now_ms,
             timeout_ms=config.session_timeout_ms,
             grace_ms=config.disconnect_grace_ms,
+            torn_log_wait_ms=config.torn_log_wait_ms,
         )
         self._config = config
         trust = config.trust_synced_logs
@@ -134,23 +137,11 @@ class Controller:
             trust_synced_logs=trust,
         )
         self._brokers = Brokers(self.state, self.sessions, self._bulk_changes, cluster_id=config.cluster_id)
-        damaged = self.sessions.damaged
-        full = self.sessions.full
         changes_max = config.changes_per_entry_max
-        self._topics = Topics(
-            self.state,
-            damaged,
-            full,
-            random,
-            machines=self.sessions.machines,
-            lacks_object_store=lambda: self.sessions.lack_object_store(self.image.brokers),
-            trust_synced_logs=trust,
-            changes_max=changes_max,
-        )
+        self._topics = Topics(self.state, self.sessions, random, trust_synced_logs=trust, changes_max=changes_max)
         self._leaders = Leaders(
             self.state,
-            damaged,
-            full,
+            self.sessions,
             interval_ms=config.leader_rebalance_interval_ms,
             now_ms=now_ms,
             trust_synced_logs=trust,

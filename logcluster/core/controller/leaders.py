@@ -9,14 +9,14 @@ leaderships as soon as another replica is in sync, and a broker with a full disk
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Set
+from collections.abc import Iterator
 from dataclasses import replace
 from itertools import chain, islice
 from typing import Final
 
 from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, Wish, change_partition
 from logcluster.core.controller.requests import ElectLeaders, ElectResult, RebalanceLeaders, Result
-from logcluster.core.controller.sessions import DamagedReplicas
+from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
 from logcluster.core.metadata.records import MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -37,13 +37,12 @@ LOOKS_PER_TURN_MAX: Final = 2_000
 
 
 class Leaders:
-    """Runs requested and periodic elections. It reads the state and the brokers' reports of damaged replicas."""
+    """Runs requested and periodic elections. It reads the state and the brokers' sessions."""
 
     def __init__(
         self,
         state: ControllerState,
-        damaged: DamagedReplicas,
-        full: Set[int],
+        sessions: BrokerSessions,
         *,
         interval_ms: int | None,
         now_ms: int,
@@ -51,8 +50,7 @@ class Leaders:
         changes_max: int,
     ) -> None:
         self._state = state
-        self._damaged = damaged
-        self._full = full
+        self._sessions = sessions
         self._scan_interval_ms = None if interval_ms is None else max(1, interval_ms // 2)
         self._next_scan_ms = now_ms + (self._scan_interval_ms or 0)
         self._ripe: dict[PartitionKey, None] = {}
@@ -85,7 +83,7 @@ class Leaders:
 
     def _go_on_scanning(self, now_ms: int, interval_ms: int) -> None:
         """Look at the next few partitions; after the last one, those that were found twice are ready."""
-        live = LiveBrokers.of(self._state.image.brokers, damaged=self._damaged, full=self._full)
+        live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         if self._scan is None:
             self._next_scan_ms = now_ms + interval_ms
             brokers = sorted(live.draining | live.full)
@@ -114,7 +112,7 @@ class Leaders:
 
     def rebalance(self, request: RebalanceLeaders) -> Result:
         """Move the leaderships that still should move."""
-        live = LiveBrokers.of(self._state.image.brokers, damaged=self._damaged, full=self._full)
+        live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         records: list[MetadataRecord] = []
         for topic_id, index in request.partitions:
             partition = self._state.image.partition(topic_id, index)
@@ -129,7 +127,7 @@ class Leaders:
 
     def elect(self, request: ElectLeaders) -> Result:
         """Hold the elections that an operator asks for."""
-        live = LiveBrokers.of(self._state.image.brokers, damaged=self._damaged, full=self._full)
+        live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         records: list[MetadataRecord] = []
         results: list[ElectResult] = []
         seen: set[tuple[str, int]] = set()

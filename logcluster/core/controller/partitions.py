@@ -14,7 +14,7 @@ again (KIP-966).
 Unclean stops: a replica whose process crashed may have lost records that it acknowledged from its page cache, so
 it leaves the ISR and the ELR. With `flush.mode=sync` it acknowledged only what was on disk and may hold the last
 copy, so it stays in the ELR, behind all members that stopped cleanly. A replica whose directory was replaced or
-has failed holds nothing and is removed from both.
+has failed holds nothing and is removed from both. `torn_logs` chooses among the members of the ELR.
 
 Damage: a replica that found its own log damaged leaves the ISR and the ELR, and is not elected until it has
 fetched everything again. If it was the last in-sync or eligible replica, it stays in the ELR. The partition then
@@ -37,7 +37,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import NamedTuple
 
-from logcluster.core.controller.sessions import DamagedReplicas
+from logcluster.core.controller.sessions import BrokerSessions, DamagedReplicas
+from logcluster.core.controller.torn_logs import TornLogs
 from logcluster.core.metadata.records import Assignment, PartitionChangeRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -64,25 +65,29 @@ class LiveBrokers:
     Attributes:
         full: brokers whose disk is full; other brokers are preferred as leaders.
         damaged: replicas that cannot lead. Not needed if the leader stays in sync, because it then keeps leading.
+        torn: replicas that may lack committed records although they are eligible.
     """
 
     active: frozenset[int]
     draining: frozenset[int]
     damaged: DamagedReplicas = field(default_factory=dict)
     full: frozenset[int] = frozenset()
+    torn: TornLogs = field(default_factory=TornLogs)
 
     @classmethod
     def of(
         cls,
         brokers: Mapping[int, BrokerRegistration],
+        sessions: BrokerSessions | None = None,
         *,
-        damaged: DamagedReplicas | None = None,
-        full: Collection[int] = (),
         activated: int | None = None,
         deactivated: int | None = None,
         drained: int | None = None,
     ) -> LiveBrokers:
-        """Read the registrations, as they will be once the named broker is in its new state."""
+        """Read the registrations, as they will be once the named broker is in its new state.
+
+        A change that can elect a leader requires `sessions`.
+        """
         active = {broker_id for broker_id, broker in brokers.items() if broker.is_active}
         draining = {
             broker_id for broker_id, broker in brokers.items() if broker.is_draining or broker.is_decommissioning
@@ -93,7 +98,9 @@ class LiveBrokers:
             active.discard(deactivated)
         if drained is not None:
             draining.add(drained)
-        return cls(frozenset(active), frozenset(draining), {} if damaged is None else damaged, frozenset(full))
+        if sessions is None:
+            return cls(frozenset(active), frozenset(draining))
+        return cls(frozenset(active), frozenset(draining), sessions.damaged, frozenset(sessions.full), sessions.torn)
 
     def able_to_lead(self, partition: PartitionRegistration) -> frozenset[int]:
         """Active brokers, less those with a damaged copy; whoever is in sync has fetched a new one since it said so."""
@@ -175,10 +182,11 @@ def elect(
     if in_sync:
         probe("controller.election.in_sync_replicas_inactive")
         return Election(None, in_sync)
-    for member in eligible:
-        if member in active:
-            probe("controller.election.eligible_replica")
-            return Election(member, (member,))
+    may_wait = not (wish.allow_unclean or rules.is_unclean_allowed)
+    best = live.torn.choose((before.topic_id, before.partition), eligible, active, may_wait=may_wait)
+    if best is not None:
+        probe("controller.election.eligible_replica")
+        return Election(best, (best,))
     if not eligible:
         for member in last_known:
             if member in active:

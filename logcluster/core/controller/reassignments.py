@@ -335,7 +335,7 @@ class Reassignments:
                 yield partition
 
     def _live(self) -> LiveBrokers:
-        return LiveBrokers.of(self._state.image.brokers, damaged=self._sessions.damaged, full=self._sessions.full)
+        return LiveBrokers.of(self._state.image.brokers, self._sessions)
 
     def _rules(self, topic_id: TopicId) -> PartitionRules:
         return PartitionRules.of(self._state.config_of(topic_id), trust_synced_logs=self._trust_synced_logs)

@@ -72,6 +72,8 @@ class Heartbeat:
     want_shutdown: bool = False
     log_directory_failed: bool = False
     failed_replicas: tuple[FailedReplica, ...] = ()
+    torn_logs: Mapping[tuple[TopicId, int], int] = field(default_factory=dict)
+    """The end offsets of the broker's torn logs, by topic ID and partition."""
     feature_level_max: int = 1
     disk_full: bool = False
     storage_use: Mapping[str, int] = field(default_factory=dict)

@@ -7,7 +7,7 @@ the successful ones form one atomic batch.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Set
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -25,7 +25,7 @@ from logcluster.core.controller.requests import (
     Result,
     TopicResult,
 )
-from logcluster.core.controller.sessions import DamagedReplicas
+from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.feature_levels import level_needed
@@ -83,20 +83,14 @@ class Topics:
     def __init__(
         self,
         state: ControllerState,
-        damaged: DamagedReplicas,
-        full: Set[int],
+        sessions: BrokerSessions,
         random: Random,
         *,
-        machines: Mapping[int, str],
-        lacks_object_store: Callable[[], bool],
         trust_synced_logs: bool,
         changes_max: int,
     ) -> None:
         self._state = state
-        self._damaged = damaged
-        self._full = full
-        self._machines = machines
-        self._lacks_object_store = lacks_object_store
+        self._sessions = sessions
         self._random = random
         self._trust_synced_logs = trust_synced_logs
         self._changes_max = changes_max
@@ -188,7 +182,7 @@ class Topics:
         return dict(topic.config)
 
     def _require_object_store(self) -> None:
-        if self._lacks_object_store():
+        if self._sessions.lack_object_store(self._state.image.brokers):
             raise InvalidConfig(
                 f"{REMOTE_STORAGE_KEY}=true requires an object store, but no broker has the setting tiering.url",
                 hint="set the same tiering.url in node.toml on every broker, and restart them",
@@ -233,7 +227,7 @@ class Topics:
         settled = [broker for broker in usable if not broker.is_draining]
         if len(settled) >= replication_factor:
             usable = settled
-        roomy = [broker for broker in usable if broker.broker_id not in self._full]
+        roomy = [broker for broker in usable if broker.broker_id not in self._sessions.full]
         if len(roomy) >= replication_factor:
             usable = roomy
         if active and len(active) < replication_factor:
@@ -242,7 +236,7 @@ class Topics:
         leaders = [
             broker
             for broker in usable
-            if broker.is_active and not broker.is_draining and broker.broker_id not in self._full
+            if broker.is_active and not broker.is_draining and broker.broker_id not in self._sessions.full
         ] or active
         leader_ids = {broker.broker_id for broker in leaders}
         return place(
@@ -250,7 +244,7 @@ class Topics:
                 PlacementBroker(
                     broker_id=broker.broker_id,
                     rack=broker.rack,
-                    machine=self._machines.get(broker.broker_id) or broker.machine_name,
+                    machine=self._sessions.machines.get(broker.broker_id) or broker.machine_name,
                     may_lead=broker.broker_id in leader_ids,
                     replicas_elsewhere=self._state.hosted_count(broker.broker_id),
                     leaders_elsewhere=self._state.preferred_count(broker.broker_id),
@@ -287,7 +281,9 @@ class Topics:
         live = LiveBrokers.of(self._state.image.brokers)
         for index, replicas in enumerate(assignments, first):
             in_sync = tuple(broker_id for broker_id in replicas if broker_id in live.active)
-            leader_id = min(in_sync, key=lambda broker_id: (broker_id in live.draining, broker_id in self._full))
+            leader_id = min(
+                in_sync, key=lambda broker_id: (broker_id in live.draining, broker_id in self._sessions.full)
+            )
             yield PartitionRecord(
                 topic_id=topic_id, partition=index, replicas=replicas, in_sync_replicas=in_sync, leader_id=leader_id
             )
@@ -426,7 +422,7 @@ class Topics:
         if not clears_eligible and "unclean.leader.election.enable" not in changed:
             return []
         rules = PartitionRules.of(TopicConfig.of_topic(topic.name, config), trust_synced_logs=self._trust_synced_logs)
-        live = LiveBrokers.of(self._state.image.brokers, damaged=self._damaged)
+        live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         records: list[MetadataRecord] = []
         for partition in topic.partitions.values():
             if partition.leader_id is not None and not partition.eligible_leader_replicas:

@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Final
 
 from logcluster.sim.crash_points.cluster import Cluster, Script
-from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.scenarios.storage import flip_a_bit
 from logcluster.sim.tiering.checked_store import SETTINGS as TIERING_SETTINGS
 from logcluster.sim.workload.options import (
@@ -188,9 +187,6 @@ async def _tiering(cluster: Cluster) -> None:
 async def _repair(cluster: Cluster) -> None:
     await cluster.create_topic(TOPIC, [0, 1, 2])
     await cluster.send(await cluster.writer(linger_ms=0, compression="none"), TOPIC, 6, size_bytes=300)
-    # After a power loss, damage above the recovery point is taken for a torn write: a known limit of P8.
-    disk = DiskMap(cluster.machine(0).disk)
-    await cluster.wait_until(lambda: len(disk.settled_batches()) > 1, "the recovery point has advanced")
     flip_a_bit(cluster, 0, TOPIC, record=1)
     await cluster.wait_until(lambda: 0 not in cluster.in_sync(TOPIC), "the damaged replica has left the ISR")
     await _rejoin(cluster, 0)

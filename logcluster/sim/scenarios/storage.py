@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.broker.scrub.repairs import Repairs
+from logcluster.core.controller.torn_logs import TornLogs
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.retention import wait_for_retention
@@ -16,6 +17,7 @@ from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.storage.checkpoints import LEADER_EPOCHS_FILE
 from logcluster.storage.recovery import LogRecovery
+from logcluster.storage.torn_mark import is_marked_torn
 
 RECORD_SIZE_BYTES: Final = 300
 SCRUB_REPAIR_MS: Final = 7_000
@@ -53,6 +55,24 @@ async def _rot_in_the_middle(stage: Stage) -> None:
     await stage.sleep(500)
     await stage.running(leader)
     await stage.sleep(500)
+
+
+async def _rot_after_power_loss(stage: Stage) -> None:
+    intact, corrupt = stage.others(stage.controller())
+    await stage.create_topic("orders", [corrupt, intact])
+    writer = await stage.writer(compression="none")
+    await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
+    stage.power_off(intact, corrupt)
+    flip_a_bit(stage, corrupt, "orders", record=3)
+    await stage.running(corrupt)
+    await stage.sleep(500)
+    stage.power_off(corrupt)  # the next recovery finds nothing to truncate
+    await stage.running(corrupt)
+    await stage.sleep(2_000)
+    await stage.running(intact)
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "both replicas are in sync")
+    disk, directory = stage.machine(corrupt).disk, stage.replica(corrupt, "orders").log.directory
+    await stage.wait_until(lambda: not is_marked_torn(disk, directory), "the log no longer counts as torn")
 
 
 async def _rot_spreads(stage: Stage) -> None:
@@ -195,6 +215,17 @@ SCENARIOS: Final = (
         ablation="middle-corruption-quarantine",
         expected=frozenset({"lost-write"}),
         play=_rot_in_the_middle,
+    ),
+    Scenario(
+        name="rot-after-power-loss",
+        title="After a power loss, corruption is truncated as a torn write, and the shortened replica is elected",
+        source="Alagappan et al., FAST 2018 (protocol-aware recovery); KIP-966",
+        safeguard="a replica that truncated a torn write waits for the other eligible replicas before it leads",
+        ablation="torn-log-waits",
+        expected=frozenset({"lost-write"}),
+        play=_rot_after_power_loss,
+        options=StageOptions(settings={"data.checkpoint_interval_ms": 600_000}),
+        patch=Patch(Edit(TornLogs.choose, "if not may_wait or", "if True or")),
     ),
     Scenario(
         name="rot-spreads",

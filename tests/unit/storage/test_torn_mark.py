@@ -1,0 +1,61 @@
+"""A log that recovery truncated counts as torn until its replica is in sync."""
+
+import errno
+
+import pytest
+
+from logcluster.model.errors import StorageFailure
+
+
+@pytest.fixture
+def corrupt(storage):
+    """Three synced batches above the recovery point, of which the last is corrupt."""
+    storage.append(3)
+    storage.log.flush()
+    storage.flip(storage.log.size_bytes - 10)
+    return storage
+
+
+@pytest.mark.parametrize("failure", ["kill", "lose_power"])
+def test_a_truncated_log_stays_torn_through_restarts(corrupt, failure):
+    for _ in range(2):
+        getattr(corrupt, failure)()
+        assert corrupt.open().torn_logs() == {corrupt.key: 4}
+    corrupt.append()
+    corrupt.manager.close(clean=True, broker_epoch=1)
+    assert corrupt.open().torn_logs() == {corrupt.key: 6}
+
+
+def test_an_intact_log_is_not_torn(storage):
+    storage.append(30)
+    storage.log.flush()
+    storage.lose_power()
+    assert storage.open().torn_logs() == {}
+
+
+def test_a_missing_segment_makes_the_log_torn(storage):
+    storage.append(30)
+    storage.log.flush()
+    storage.lose_power()
+    missing = storage.segments()[1]
+    storage.disk.remove(f"{storage.directory}/{missing}")
+    assert storage.open().torn_logs() == {storage.key: int(missing.removesuffix(".log"))}
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_mark_is_durable_before_the_truncation(corrupt, seed):
+    corrupt.lose_power()
+    corrupt.disk.fail_next("sync", errno.EIO, path_contains=".log")
+    with pytest.raises(StorageFailure):
+        corrupt.open()
+    corrupt.lose_power(seed)
+    assert corrupt.open().torn_logs() == {corrupt.key: 4}
+
+
+@pytest.mark.parametrize("action", ["clear_torn", "delete"])
+def test_the_mark_ends(corrupt, action):
+    corrupt.kill()
+    getattr(corrupt.open(), action)(corrupt.key)
+    assert corrupt.manager.torn_logs() == {}
+    corrupt.kill()
+    assert corrupt.open().torn_logs() == {}
