@@ -67,6 +67,9 @@ class LinkTransport(asyncio.Transport):
             self.outbound.put(bytes(data))
             self._tell_fullness()
 
+    def can_write_eof(self) -> bool:
+        return False
+
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return self._real.get_extra_info(name, default)
 
@@ -139,7 +142,7 @@ class LinkTransport(asyncio.Transport):
         """The peer has sent everything; true where that is kept for later."""
         if self.inbound.size_bytes:
             self._eof_is_due = True
-            return True
+            return self._real.can_write_eof()  # TLS has no half-closed connections
         return bool(self._inner.eof_received())
 
     def real_lost(self, error: Exception | None) -> None:
@@ -249,7 +252,7 @@ class LinkProtocol(LaneProtocol):
             self._buffer = None
             return self.inner.get_buffer(sizehint)
         self._buffer = bytearray(BUFFER_SIZE_BYTES)
-        return self._buffer
+        return memoryview(self._buffer)  # TLS reads into slices of it, and those of a bytearray are copies
 
     def buffer_updated(self, nbytes: int) -> None:
         if self._buffer is None or self._link is None:

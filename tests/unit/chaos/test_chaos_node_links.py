@@ -6,18 +6,21 @@ import asyncio
 import gc
 import random
 import socket
+import ssl
 import time
 import weakref
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
+import trustme
 import uvloop
 
 from chaos.interfaces import CLIENTS
 from chaos.node_gate import Gate
 from chaos.node_links import LinkRule, Links, address_of, peer_at
 from chaos.node_transport import LinkNetwork
+from logcluster.api.client_ports import ClientSocket
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane.network import LaneProtocol
 
@@ -375,3 +378,27 @@ def test_links_hold_on_every_event_loop_that_brokers_run_on(factory: Callable[[]
 
     with asyncio.Runner(loop_factory=factory) as runner:
         runner.run(scene())
+
+
+async def test_a_delayed_tls_connection_delivers_every_record_intact(brokers: list[Broker]) -> None:
+    first, second = brokers
+    authority = trustme.CA()
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context()
+    authority.issue_cert(second.endpoint.host).configure_cert(server)
+    authority.configure_trust(client)
+    second.links.set_rules({(0, "in"): LinkRule(delay_ms=1)})
+    theirs = Talker()
+    listener = await second.network.listen(lambda: theirs, "ignored", 0, ssl_context=server)
+    mine = await first.network.connect(Talker, Endpoint(second.endpoint.host, listener.port), ssl_context=client)
+    listener.close()
+    mine.transport.write(b"one")
+    mine.transport.write(b"two")
+    await theirs.wait(lambda: len(theirs.heard) == 6)
+    mine.transport.close()
+    assert theirs.heard == b"onetwo"
+
+
+async def test_a_listener_can_end_a_connection_after_an_error(brokers: list[Broker]) -> None:
+    mine, theirs = await brokers[0].connect(brokers[1])
+    ClientSocket(theirs.transport, 1024).shut(lingers=True)
+    await mine.wait(lambda: mine.is_lost)
