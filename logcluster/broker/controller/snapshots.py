@@ -15,8 +15,11 @@ from logcluster.model.steps import group_steps, run_all
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.step_runner import run_in_turns
 
-SNAPSHOT_SIZE_BYTES: Final = 20 * 1024 * 1024
-"""A snapshot of the metadata is due when entries of this size have come since the last one."""
+REPLAY_BYTES_MIN: Final = 256 * 1024
+REPLAY_BYTES_MAX: Final = 20 * 1024 * 1024
+REPLAY_RATIO: Final = 4
+"""A snapshot is due when the entries after the last one are this many times its size, within the two bounds above.
+The time of a restart then depends on the size of the metadata, and not on the number of past failovers."""
 
 
 class Snapshots:
@@ -45,7 +48,9 @@ class Snapshots:
     @property
     def is_due(self) -> bool:
         """Is it time for another snapshot of the log?"""
-        is_long = self._entries_since >= self.interval_entries or self._size_bytes_since >= SNAPSHOT_SIZE_BYTES
+        snapshot_bytes = 0 if self._newest is None else len(self._newest.payload)
+        limit_bytes = min(max(REPLAY_RATIO * snapshot_bytes, REPLAY_BYTES_MIN), REPLAY_BYTES_MAX)
+        is_long = self._entries_since >= self.interval_entries or self._size_bytes_since >= limit_bytes
         return is_long and not self._is_writing
 
     def loaded(self, snapshot: WrittenSnapshot) -> None:

@@ -10,6 +10,7 @@ from support.broker.controller_world import World, create, settle
 from logcluster.broker.controller.driver import FOLLOWER_TICK_INTERVAL_MS, STEPS_UNCOMMITTED_MAX, TICK_INTERVAL_MS
 from logcluster.broker.controller.probing import Outcome
 from logcluster.broker.controller.sessions import CommittedTail
+from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
 from logcluster.broker.raft.ports import CommittedEntry
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.requests import CreateTopics, DrainBroker, Heartbeat, NewTopic
@@ -463,3 +464,13 @@ async def test_a_large_change_that_loses_its_controller_has_an_unknown_outcome()
     with pytest.raises(Disconnected):
         await answer
     await world.driver.__aexit__()
+
+
+@pytest.mark.parametrize(("snapshot_kib", "limit_kib"), [(1, 256), (1_000, 4_000), (10_000, 20 * 1024)])
+async def test_the_log_after_a_snapshot_is_bounded_by_the_size_of_the_metadata(snapshot_kib, limit_kib):
+    snapshots = World().driver._snapshots
+    snapshots.loaded(WrittenSnapshot(1, 1, bytes(snapshot_kib * 1024)))
+    snapshots.note_entry(limit_kib * 1024 - 1)
+    assert not snapshots.is_due
+    snapshots.note_entry(1)
+    assert snapshots.is_due
