@@ -374,7 +374,7 @@ class Run:
         """A fault that repeats waits for its own undoing: on a slow machine, brokers may still be coming back."""
         async with turn:
             struck = await self._strike(fault, watch, clients)
-            if self.target.is_slow:
+            if self.target.is_slow or self.scenario.awaits_ready:
                 try:
                     await self.target.wait_ready(struck)
                 except FaultFailed as error:

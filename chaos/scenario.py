@@ -165,6 +165,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         release: a commit whose code all brokers start with (see `chaos.releases`). The run fails unless `upgrade`
             faults move all brokers to the current code and the feature level rises.
         in_turn: whether each fault waits until the previous one has been undone, even on a slow machine.
+        awaits_ready: whether a fault counts as undone only when its brokers are ready again.
         ablations: safeguards that are disabled in every broker that runs the current code.
         expected_anomalies: with ablations, the run passes if at least one of these is found.
         preparations: clients that run to completion before the other clients start. Each must succeed.
@@ -188,6 +189,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     object_store: bool = False
     release: str = ""
     in_turn: bool = False
+    awaits_ready: bool = False
     topics: dict[str, Topic] = {}
     preparations: list[Clients] = []
     clients: list[Clients] = []

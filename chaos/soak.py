@@ -51,7 +51,11 @@ def soak_scenario(hours: float, seed: int, *, secure: bool = True) -> Scenario:
         duration_s=duration_s,
         brokers=4,
         # At these rates the default caches would still be filling after hours, which looks like a leak.
-        settings={"data": {"tail_cache_bytes_max": 64 << 10}},
+        # Default segments would never roll or be compacted, and each recovery would scan all data of the run.
+        settings={"data": {"tail_cache_bytes_max": 64 << 10, "segment_bytes_max": 512 << 10}},
+        # With two brokers down, writes stop by design.
+        in_turn=True,
+        awaits_ready=True,
         topics={name: Topic(partitions=count, config=config) for name, count in partitions.items()},
         preparations=[Clients(workload="sqs-create")],
         clients=_clients(rows),
