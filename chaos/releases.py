@@ -59,13 +59,10 @@ def unpack(files: tarfile.TarFile, folder: Path) -> None:
         files.extractall(folder)
 
 
-def for_release(settings: Settings) -> Settings:
-    """The settings of nodes that run a release, without what that one does not know."""
-    return {
-        **settings,
-        "listeners": {
-            **settings.get("listeners", {}),
-            **dict.fromkeys(("kafka_port", "amqp_port", "mqtt_port", "sqs_port")),
-        },
-        "security": {**settings.get("security", {}), "secret_file": None},
-    }
+def for_release(settings: Settings, commit: str = FIRST_RELEASE) -> Settings:
+    """The settings of nodes that run a release, without those that it does not know."""
+    unknown = {"listeners": ["amqp_port", "mqtt_port", "sqs_port"]}
+    if commit.startswith(FIRST_RELEASE):
+        unknown = {"listeners": [*unknown["listeners"], "kafka_port"], "security": ["secret_file"]}
+    removed = {section: {**settings.get(section, {}), **dict.fromkeys(keys)} for section, keys in unknown.items()}
+    return {**settings, **removed}

@@ -114,7 +114,7 @@ class ProcessTarget:
         if self._release is not None:
             self._processes.other_code = dict.fromkeys(self.broker_ids, self._release)
         try:
-            settings = options.settings if self._release is None else for_release(options.settings)
+            settings = options.settings if self._release is None else for_release(options.settings, options.release)
             self._processes.write_configs(cluster_id=SystemEntropy().random_id().hex(), settings=settings)
             for plan in plans:
                 if options.disk_bytes_max is not None:

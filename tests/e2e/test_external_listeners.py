@@ -26,7 +26,7 @@ from support.cluster.certificate_files import Files
 from support.cluster.nat import BROKERS, EXTERNAL_HOST, HOST, NatCluster, nat_cluster
 
 import logcluster
-from chaos.releases import take_release, why_no_release
+from chaos.releases import for_release, take_release, why_no_release
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.client.client import Client
 from logcluster.devcluster import processes
@@ -303,8 +303,7 @@ async def test_addresses_take_effect_when_an_upgrade_raises_the_level_and_old_cl
     release = take_release(tmp_path / "release", commit)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(processes, "logcluster", SimpleNamespace(__file__=str(release / "logcluster" / "__init__.py")))
-        without_newer_ports = {"listeners": dict.fromkeys(("amqp_port", "mqtt_port", "sqs_port"))}
-        async with nat_cluster(tmp_path, without_newer_ports, is_exposed=False) as cluster:
+        async with nat_cluster(tmp_path, for_release({}, commit), is_exposed=False) as cluster:
             patch.undo()
             async with logcluster.connect(cluster.internal) as inside:
                 await inside.admin.create_topic("orders", partitions=3, replication_factor=3)

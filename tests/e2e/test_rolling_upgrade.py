@@ -65,8 +65,7 @@ def settings_for(recorded: Release, settings: Settings) -> Settings:
     if recorded.feature_level == 1:
         return for_release(settings)
     few_partitions = {section: {"partitions": 3} for section in ("groups", "transactions", "queues")}
-    unknown_to_releases = {"listeners": {"amqp_port": None, "mqtt_port": None, "sqs_port": None}}
-    return {**settings, **few_partitions, **unknown_to_releases}
+    return for_release({**settings, **few_partitions}, recorded.commit)
 
 
 @contextmanager
