@@ -34,6 +34,7 @@ from chaos.histories import check_history, events_of, incidents, merge, missing_
 from chaos.identity import NOBODY, Identity
 from chaos.interfaces import SLOW_TARGET_FACTOR, ClusterOptions, FaultFailed, RunFiles, Target
 from chaos.kinds import KINDS, ActiveFault
+from chaos.logged_exceptions import logged_exceptions
 from chaos.object_store.run_store import RunStore
 from chaos.operations.restored import Backup, drained_values, inherited_history, record_offsets
 from chaos.operations.standby import Standby
@@ -562,6 +563,8 @@ def judge(files: RunFiles) -> Outcome:
         *facts.get("problems", ()),
         *(f"{event.client}: {event.f}: {event.error}" for event in [*incidents(events), *missing_rights(events)]),
     ]
+    if not facts.get("ablations"):
+        problems += logged_exceptions(files.nodes)
     del events  # hours of them are gigabytes, and the report reads what it needs again
     result = write_report(
         files,

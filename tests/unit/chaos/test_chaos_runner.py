@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,7 @@ from chaos.histories import check_history, merge
 from chaos.interfaces import FaultFailed, Target
 from chaos.processes import ClientProcesses
 from chaos.roles import ClusterState
-from chaos.runner import Run
+from chaos.runner import Run, judge
 from chaos.scenario import Clients, Fault, Scenario, Topic, load
 from chaos.targets import containers, pods
 from chaos.targets.base import capabilities
@@ -76,11 +77,12 @@ class NoClients:
     def note_crashes(self) -> None: ...
 
 
-@pytest.mark.parametrize("is_slow", [False, True])
-async def test_a_fault_that_repeats_waits_until_it_was_undone(tmp_path: Path, is_slow: bool) -> None:
+@pytest.mark.parametrize(("is_slow", "awaits_ready"), [(False, False), (True, False), (False, True)])
+async def test_a_fault_that_repeats_waits_until_it_was_undone(tmp_path: Path, is_slow: bool, awaits_ready: bool) -> None:
     scenario = Scenario(
         name="restless",
         description="all are killed again before all are back",
+        awaits_ready=awaits_ready,
         duration_s=0.5,
         topics={"orders": Topic()},
         clients=[Clients(workload="append")],
@@ -91,7 +93,7 @@ async def test_a_fault_that_repeats_waits_until_it_was_undone(tmp_path: Path, is
     watch = SimpleNamespace(state=ClusterState(broker_ids=[0, 1, 2], running=[0, 1, 2]))
     await run._load(cast("ClusterWatch", watch), cast("ClientProcesses", NoClients()))
     assert run._problems == []
-    steps = ("kill", "start", "ready") if is_slow else ("kill", "start")
+    steps = ("kill", "start", "ready") if is_slow or awaits_ready else ("kill", "start")
     once = [(step, broker_id) for step in steps for broker_id in range(3)]
     assert target.calls == once * 3
 
@@ -158,3 +160,13 @@ async def test_a_target_that_runs_one_version_refuses_an_upgrade(
     said = f"the target {target.name} cannot run rolling-upgrade: {why}; use processes or netns"
     with pytest.raises(FaultFailed, match=f"^{said}$"):
         await Run(load("rolling-upgrade"), target, tmp_path, seed=1).execute()
+
+
+def test_an_exception_in_a_brokers_log_invalidates_the_run(tmp_path: Path) -> None:
+    run = Run(load("append.calm"), cast("Target", SlowTarget()), tmp_path, seed=1)
+    run._write_run()
+    line = json.dumps({"level": "error", "event": "task_failed", "exception": "Traceback:\nKeyError: 1"})
+    log = run.files.nodes / "nodes" / "node-2" / "node.log"
+    log.parent.mkdir(parents=True)
+    log.write_text("\n".join([line, line[:-5], line]))
+    assert any("node-2 logged task_failed: KeyError: 1 (2x)" in reason for reason in judge(run.files).reasons)
