@@ -249,7 +249,7 @@ class QuorumSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """A voter starts an election after one to two times this period without a leader, or sooner if it loses the
     connection. Must be at least twice `quorum.heartbeat_interval_ms`."""
     snapshot_interval_entries: Annotated[int, Meta(ge=10)] = 10_000
-    """Number of metadata log entries between snapshots."""
+    """Maximum number of metadata log entries between snapshots. Large entries cause earlier snapshots."""
     trailing_entries: Annotated[int, Meta(ge=0)] = 1_000
     """Number of entries that are kept after a snapshot covers them. A voter that is fewer entries behind catches up
     without a snapshot."""

@@ -24,6 +24,8 @@ from logcluster.runtime.loop_budget import LoopBudget
 
 TAIL_ENTRIES_MAX: Final = 20_000
 TAIL_SIZE_BYTES_MAX: Final = 16 * 1024 * 1024
+FULL_REPLAY_BYTES_MAX: Final = 256 * 1024
+"""A broker without metadata receives a snapshot if the whole log is larger."""
 MESSAGE_ENTRIES_MAX: Final = 500
 MESSAGE_SIZE_BYTES_MAX: Final = 4 * 1024 * 1024
 """One message carries at most so much, or one entry."""
@@ -61,6 +63,11 @@ class CommittedTail:
     def last_term(self) -> int:
         """Term of the newest entry, or of the snapshot below the tail."""
         return self._entries[-1].term if self._entries else self._base_term
+
+    @property
+    def size_bytes(self) -> int:
+        """The total size of the entries."""
+        return self._size_bytes
 
     def append(self, index: int, term: int, payload: bytes) -> None:
         """Add a newer committed entry; the oldest ones make room."""
@@ -184,7 +191,7 @@ class SessionFeed:
         while True:
             if self._error is not None:
                 raise self._error
-            if self._parts is None and self._snapshots is not None and self._is_out_of_reach():
+            if self._parts is None and self._snapshots is not None and self._needs_snapshot():
                 probe("controller.session.sent_snapshot")
                 snapshot = await self._snapshots()
                 self._parts = parts_of(snapshot)
@@ -199,8 +206,9 @@ class SessionFeed:
             self._wake.clear()
             await self._wake.wait()
 
-    def _is_out_of_reach(self) -> bool:
-        """Do the entries at hand not follow on what the broker has?"""
+    def _needs_snapshot(self) -> bool:
+        if self._position == 0 and self._tail.size_bytes > FULL_REPLAY_BYTES_MAX:
+            return True
         is_behind = self._position != self._tail.last_index or self._position_term != self._tail.last_term
         return is_behind and not self._tail.can_continue(self._position, self._position_term)
 

@@ -242,3 +242,13 @@ async def test_a_broker_whose_session_broke_amid_a_snapshot_begins_anew():
     await receive(session(world, 1), loader)
     assert loader.image == world.driver.committed
     await world.driver.__aexit__()
+
+
+@pytest.mark.parametrize(("limit_bytes", "gets_snapshot"), [(10, True), (1 << 20, False)])
+async def test_a_broker_without_metadata_does_not_replay_a_long_log(monkeypatch, limit_bytes, gets_snapshot):
+    monkeypatch.setattr("logcluster.broker.controller.sessions.FULL_REPLAY_BYTES_MAX", limit_bytes)
+    world = await cluster()
+    heartbeat = Heartbeat(broker_id=1, broker_epoch=world.driver.committed.brokers[1].broker_epoch, metadata_offset=0)
+    update = await world.driver.open_session(heartbeat, metadata_term=0, takes_snapshot_parts=True).next_update()
+    assert (update.part is not None, bool(update.entries)) == (gets_snapshot, not gets_snapshot)
+    await world.driver.__aexit__()
