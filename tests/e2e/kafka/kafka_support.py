@@ -88,7 +88,12 @@ class Member:
 
     def read(self, count: int) -> list[list[Any]]:
         """Poll until so many have come; all are taken away."""
-        until(self.poll, lambda _: len(self.records) >= count)
+
+        def progress() -> dict[str, Any]:
+            self.poll()
+            return {"assigned": self.assigned, "next_offsets": next_offsets(self.records)}
+
+        until(progress, lambda _: len(self.records) >= count)
         taken, self.records = self.records, []
         return taken
 

@@ -33,7 +33,8 @@ def test_it_writes_and_reads_in_order(start: Start, kind: str) -> None:
 def test_a_group_shares_partitions_and_goes_on_where_it_committed(start: Start, kind: str, protocol: str) -> None:
     writer, group = start("confluent"), new_name("group")
     topic = create(writer, "shared", 4)
-    writer.ask("send", topic=topic, records=some_records(100, partitions=4))
+    outcomes = writer.ask("send", topic=topic, records=some_records(100, partitions=4))
+    assert not [outcome for outcome in outcomes if isinstance(outcome, str)]
     first = Member(start(kind), group, topic, protocol=protocol)
     done = first.read(100)
     assert values(done) == values(some_records(100))

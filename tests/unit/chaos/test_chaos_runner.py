@@ -78,7 +78,9 @@ class NoClients:
 
 
 @pytest.mark.parametrize(("is_slow", "awaits_ready"), [(False, False), (True, False), (False, True)])
-async def test_a_fault_that_repeats_waits_until_it_was_undone(tmp_path: Path, is_slow: bool, awaits_ready: bool) -> None:
+async def test_a_fault_that_repeats_waits_until_it_was_undone(
+    tmp_path: Path, is_slow: bool, awaits_ready: bool
+) -> None:
     scenario = Scenario(
         name="restless",
         description="all are killed again before all are back",

@@ -29,9 +29,11 @@ from logcluster.model.errors import (
     FencedMemberEpoch,
     LogClusterError,
     NonEmptyGroup,
+    NotCoordinator,
     PartitionNotAssigned,
     StaleMemberEpoch,
     UnknownMemberId,
+    UnstableOffsetCommit,
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import GROUPS_PER_REQUEST_MAX, OFFSETS_PER_REQUEST_MAX
@@ -109,24 +111,21 @@ class GroupOffsetRequests:
             found = await self._fetch(request, request, caller)
         except LogClusterError as error:
             code = offset_error_code(error)
-            if request.version > ERROR_OF_PARTITIONS_UNTIL:
-                return response(error_code=code)
-            found = [
-                FetchedOffset(topic=topic.name, topic_id=None, partition=partition, value=None, error=error)
-                for topic in request.topics or ()
-                for partition in topic.partition_indexes
-            ]
+            found = _after_error(request, request, error)
         return response(error_code=code, topics=_by_topic(found, part, part.OffsetFetchResponsePartition))
 
     async def _of_group(self, request: Any, asked: Any, caller: Caller) -> Any:
         group = OFFSET_FETCH.response.OffsetFetchResponseGroup
         part = group.OffsetFetchResponseTopics
+        code = 0
         try:
             check_count(len(request.groups), GROUPS_PER_REQUEST_MAX, "groups")
             found = await self._fetch(request, asked, caller)
         except LogClusterError as error:
-            return group(group_id=asked.group_id, error_code=offset_error_code(error))
-        return group(group_id=asked.group_id, topics=_by_topic(found, part, part.OffsetFetchResponsePartitions))
+            code = offset_error_code(error)
+            found = _after_error(request, asked, error)
+        topics = _by_topic(found, part, part.OffsetFetchResponsePartitions)
+        return group(group_id=asked.group_id, error_code=code, topics=topics)
 
     async def _fetch(self, request: Any, asked: Any, caller: Caller) -> Iterable[FetchedOffset]:
         """The offsets of one group.
@@ -181,6 +180,22 @@ def offset_error_code(error: LogClusterError | None) -> int:
     if error is None:
         return 0
     return _LIKE.get(type(error)) or membership_error_code(error)
+
+
+def _after_error(request: Any, asked: Any, error: LogClusterError) -> list[FetchedOffset]:
+    """The partitions that accompany a group's error in an OffsetFetch response.
+
+    librdkafka never repeats the request after NOT_COORDINATOR alone, and its consumer stalls (librdkafka #5586).
+    It does for unstable offsets, so clients that ask for stable offsets receive both errors.
+    """
+    if request.version > ERROR_OF_PARTITIONS_UNTIL:
+        if not request.require_stable or offset_error_code(error) != NotCoordinator.code:
+            return []
+        error = UnstableOffsetCommit()
+    return [
+        FetchedOffset(topic=topic, topic_id=topic_id, partition=partition, value=None, error=error)
+        for topic, topic_id, partition in _wanted(asked.topics or ())
+    ]
 
 
 def _topic_id(topic_id: Any) -> TopicId | None:

@@ -229,6 +229,13 @@ async def test_after_an_error_that_may_pass_clients_look_for_the_coordinator_aga
         assert await world.commit(version, {"t-0": 1}) == {"t-0": NotCoordinator.code}
 
 
+@pytest.mark.parametrize("version", [7, 9, 10])
+async def test_a_former_coordinator_also_reports_unstable_offsets(world: World, version: int) -> None:
+    world.groups.error = NotCoordinator()
+    unstable = {"t-0": (-1, -1, "", UnstableOffsetCommit.code)}
+    assert await world.fetch(version, "t-0", stable=True) == (NotCoordinator.code, unstable)
+
+
 async def test_members_are_checked_when_they_read(world: World) -> None:
     bench = world.groups.group("g")
     bench.join("a", "t")
