@@ -177,7 +177,9 @@ class Brokers:
         )
         failed = {(item.topic_id, item.partition): item.leader_epoch for item in request.failed_replicas}
         has_recovered = self._sessions.note_damaged(broker.broker_id, failed)
-        may_elect = self._sessions.torn.note(broker.broker_id, request.torn_logs, now_ms=now_ms)
+        may_elect = self._sessions.torn.note(
+            broker.broker_id, request.torn_logs, leaderless=self._state.leaderless, now_ms=now_ms
+        )
         records: list[MetadataRecord] = []
         begun: BulkChangePurpose | None = None
         is_fenced = broker.is_fenced

@@ -7,8 +7,9 @@ so if any of them has all committed records, the longest does too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
+from typing import Final
 
 from logcluster.core.controller.state import PartitionKey
 from logcluster.model.probes import probe
@@ -17,8 +18,12 @@ from logcluster.model.probes import probe
 @dataclass(frozen=True, slots=True)
 class _Report:
     end_offsets: Mapping[PartitionKey, int]
-    deadline_ms: int
-    is_overdue: bool
+    deadlines_ms: Mapping[PartitionKey, int]
+    """Only of the partitions without a leader."""
+    overdue: Set[PartitionKey]
+
+
+_NO_REPORT: Final = _Report({}, {}, frozenset())
 
 
 class TornLogs:
@@ -26,7 +31,7 @@ class TornLogs:
 
     Args:
         unheard: the brokers that have not sent a heartbeat to this controller. Any of their logs may be torn.
-        wait_ms: how long after a broker's first report its torn logs wait for the other eligible replicas.
+        wait_ms: how long a torn log of a leaderless partition waits for the other eligible replicas.
     """
 
     def __init__(self, unheard: Iterable[int] = (), *, wait_ms: int = 0) -> None:
@@ -34,18 +39,26 @@ class TornLogs:
         self._wait_ms = wait_ms
         self._reports: dict[int, _Report] = {}
 
-    def note(self, broker_id: int, end_offsets: Mapping[PartitionKey, int], *, now_ms: int) -> bool:
+    def note(
+        self,
+        broker_id: int,
+        end_offsets: Mapping[PartitionKey, int],
+        *,
+        leaderless: Container[PartitionKey],
+        now_ms: int,
+    ) -> bool:
         """Record the torn logs in a heartbeat. Returns whether a delayed election may now be possible."""
         is_first = broker_id in self._unheard
         self._unheard.discard(broker_id)
-        before = self._reports.pop(broker_id, None)
+        before = self._reports.pop(broker_id, _NO_REPORT)
         if not end_offsets:
-            return is_first or before is not None
-        deadline_ms = now_ms + self._wait_ms if before is None else before.deadline_ms
-        report = self._reports[broker_id] = _Report(end_offsets, deadline_ms, now_ms >= deadline_ms)
-        return (
-            before is None or before.is_overdue != report.is_overdue or before.end_offsets.keys() != end_offsets.keys()
-        )
+            return is_first or before is not _NO_REPORT
+        deadlines_ms = {
+            key: before.deadlines_ms.get(key, now_ms + self._wait_ms) for key in end_offsets if key in leaderless
+        }
+        overdue = {key for key, deadline_ms in deadlines_ms.items() if now_ms >= deadline_ms}
+        self._reports[broker_id] = _Report(end_offsets, deadlines_ms, overdue)
+        return before.overdue != overdue or before.end_offsets.keys() != end_offsets.keys()
 
     def forget(self, broker_id: int) -> None:
         """Drop the report of a process that has been replaced or unregistered."""
@@ -73,7 +86,7 @@ class TornLogs:
             return longest
         if len(ends) == len(eligible) and ends[longest] == max(ends.values()):
             return longest
-        if longest in ends and self._reports[longest].is_overdue:
+        if key in self._reports.get(longest, _NO_REPORT).overdue:
             return longest
         probe("controller.election.torn_log_waits")
         return None

@@ -65,6 +65,18 @@ def test_the_wait_is_limited(waiting):
     assert waiting.part().leader_id == 0
 
 
+def test_time_with_a_leader_does_not_count_as_waiting(waiting):
+    waiting.restart(1)
+    waiting.now_ms += WAIT_MS
+    report(waiting, 0, 5)
+    waiting.crash(1)
+    report(waiting, 0, 5)
+    assert waiting.part().leader_id is None
+    waiting.now_ms += WAIT_MS
+    report(waiting, 0, 5)
+    assert waiting.part().leader_id == 0
+
+
 def test_a_new_process_waits_anew(waiting):
     waiting.crash(0)
     waiting.now_ms += WAIT_MS
