@@ -34,13 +34,13 @@ from chaos.histories import check_history, events_of, incidents, merge, missing_
 from chaos.identity import NOBODY, Identity
 from chaos.interfaces import SLOW_TARGET_FACTOR, ClusterOptions, FaultFailed, RunFiles, Target
 from chaos.kinds import KINDS, ActiveFault
-from chaos.logged_exceptions import logged_exceptions
 from chaos.object_store.run_store import RunStore
 from chaos.operations.restored import Backup, drained_values, inherited_history, record_offsets
 from chaos.operations.standby import Standby
 from chaos.operations.steps import Operator
 from chaos.processes import ClientProcesses
 from chaos.report import write_report
+from chaos.report.logged_exceptions import logged_exceptions
 from chaos.roles import ROLES
 from chaos.scenario import Clients, Fault, Scenario
 from chaos.security import ROOT, STRANGER, TARGETS as SECURE_TARGETS, Security

@@ -123,7 +123,7 @@ class BrokerCore:
             failed_replicas=lambda: self.replicas.failed_replicas,
             is_disk_full=lambda: self.logs.space.room >= DiskSpaceLevel.FULL,
         )
-        lifecycle.torn_logs = self.logs.torn_logs
+        lifecycle.torn_logs = self.logs.torn.end_offsets
         return lifecycle
 
     def _build_replicas(self, environment: Environment, channels: ChannelPool) -> ReplicaManager:

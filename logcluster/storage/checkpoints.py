@@ -5,7 +5,7 @@ sees either the old or the new content in full. The content is JSON after one li
 `logcluster 1 <crc32 of the rest, 8 hex digits>`.
 
 This module defines that format and the contents of a log directory's files: `LogDirectoryIdentity`,
-`PartitionMetadata`, `PartitionCheckpoint`, and the clean-shutdown and boot markers.
+`PartitionMetadata`, `PartitionCheckpoint`, and the clean-shutdown and boot markers. The marker of a torn log is empty.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import zlib
 from collections.abc import Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -29,6 +30,7 @@ BOOT_FILE: Final = "boot.json"
 PARTITION_METADATA_FILE: Final = "partition.json"
 LEADER_EPOCHS_FILE: Final = "leader-epochs.json"
 QUARANTINE_FILE: Final = "quarantined.json"
+TORN_FILE: Final = "torn"
 TEMPORARY_SUFFIX: Final = ".tmp"
 ABBREVIATION_MARK: Final = "~"
 """No topic name has this character; see `long_names`."""
@@ -238,3 +240,21 @@ def read_partition_checkpoints(filesystem: Filesystem, directory: str) -> dict[s
     if content is None:
         return None
     return {name: PartitionCheckpoint(*values) for name, values in content["partitions"].items()}
+
+
+def mark_torn(filesystem: Filesystem, directory: str) -> None:
+    """Record durably that recovery truncates this log, which destroys the only other evidence (ADR 58)."""
+    with closing(filesystem.open(join(directory, TORN_FILE), create=True)) as file:
+        file.sync()
+    filesystem.sync_dir(directory)
+
+
+def is_marked_torn(filesystem: Filesystem, directory: str) -> bool:
+    """Whether `mark_torn` applies to the partition directory."""
+    return filesystem.exists(join(directory, TORN_FILE))
+
+
+def unmark_torn(filesystem: Filesystem, directory: str) -> None:
+    """Remove the mark, without a sync: if it reappears, it can only delay an election."""
+    if is_marked_torn(filesystem, directory):
+        filesystem.remove(join(directory, TORN_FILE))

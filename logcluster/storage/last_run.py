@@ -6,21 +6,27 @@ clean shutdown.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from logcluster.model.errors import CorruptLog
+from logcluster.model.errors import CorruptLog, StorageFailure
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.checkpoints import (
     BOOT_FILE,
     CLEAN_SHUTDOWN_FILE,
     PartitionCheckpoint,
+    is_marked_torn,
     read_checked,
     read_partition_checkpoints,
+    unmark_torn,
     write_checked,
     write_partition_checkpoints,
 )
 from logcluster.storage.filesystem import Filesystem, join
+from logcluster.storage.log import PartitionLog
+from logcluster.storage.log_health import storage_failure
 from logcluster.storage.recovery import RecoveryContext
 
 
@@ -82,6 +88,41 @@ class LastRun:
             may_have_lost_unsynced=self.may_have_lost_unsynced,
             may_be_in_cache_only=not has_booted,
         )
+
+
+class TornMarks:
+    """The logs that an earlier run left with a torn write, until their replicas are in sync again."""
+
+    def __init__(self, filesystem: Filesystem, fail: Callable[[StorageFailure], StorageFailure]) -> None:
+        self._filesystem = filesystem
+        self._fail = fail
+        self._logs: dict[TopicIdPartition, PartitionLog] = {}
+
+    def load(self, log: PartitionLog) -> None:
+        """Read the mark of a recovered log."""
+        if is_marked_torn(self._filesystem, log.directory):
+            self._logs[log.topic_id_partition] = log
+
+    def end_offsets(self) -> dict[TopicIdPartition, int]:
+        """The current end offset of each marked log."""
+        return {key: log.log_end_offset for key, log in self._logs.items()}
+
+    def forget(self, key: TopicIdPartition) -> None:
+        """Stop reporting a log that is deleted or replaced."""
+        self._logs.pop(key, None)
+
+    def clear(self, key: TopicIdPartition) -> None:
+        """Record that a log has all committed records.
+
+        Raises:
+            StorageFailure: the disk failed; the directory has stopped.
+        """
+        log = self._logs.pop(key, None)
+        if log is not None:
+            try:
+                unmark_torn(self._filesystem, log.directory)
+            except OSError as error:
+                raise self._fail(storage_failure(error, log.directory)) from error
 
 
 def note_boot(filesystem: Filesystem, directory: str, boot_id: str) -> None:

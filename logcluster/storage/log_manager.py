@@ -42,7 +42,7 @@ from logcluster.storage.checkpoints import (
 )
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
-from logcluster.storage.last_run import LastRun, note_boot
+from logcluster.storage.last_run import LastRun, TornMarks, note_boot
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_directory import identify_directory, lock_directory, make_log_directory
@@ -51,7 +51,6 @@ from logcluster.storage.long_names import read_identity
 from logcluster.storage.recheck import Recheck
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
-from logcluster.storage.torn_mark import is_marked_torn, unmark_torn
 
 PROGRESS_TOLD_EVERY = 1_000
 """Logs that are opened between two words on how far it is."""
@@ -105,7 +104,7 @@ class LogManager:
         self._on_directory_failure = on_directory_failure
         self._on_quarantine = on_quarantine
         self._logs: dict[TopicIdPartition, PartitionLog] = {}
-        self._torn: dict[TopicIdPartition, PartitionLog] = {}
+        self.torn = TornMarks(filesystem, self.fail)
         self._stored: dict[str, PartitionCheckpoint] = {}
         self._checkpoint_version = 0
         self._trash: list[str] = []
@@ -193,17 +192,13 @@ class LogManager:
         for count, (name, opened) in enumerate(zip(names, work(open_log, names), strict=True), 1):
             key = _key_of(self._metadata_of(name))
             if isinstance(opened, PartitionLog):
-                self._adopt(opened)
+                self._logs[key] = opened
+                self.torn.load(opened)
             else:
                 self.quarantined[key] = opened
             if progress is not None and (count % PROGRESS_TOLD_EVERY == 0 or count == len(names)):
                 progress(count, len(names))
         note_boot(self._filesystem, self.directory, last.boot_id)
-
-    def _adopt(self, log: PartitionLog) -> None:
-        self._logs[log.topic_id_partition] = log
-        if is_marked_torn(self._filesystem, log.directory):
-            self._torn[log.topic_id_partition] = log
 
     def _list_logs(self) -> list[str]:
         names = self._filesystem.list(self.directory)
@@ -289,23 +284,6 @@ class LogManager:
             if key not in self.quarantined:
                 yield log
 
-    def torn_logs(self) -> dict[TopicIdPartition, int]:
-        """The end offsets of the logs from which recovery truncated a torn write, until `clear_torn`."""
-        return {key: log.log_end_offset for key, log in self._torn.items()}
-
-    def clear_torn(self, topic_id_partition: TopicIdPartition) -> None:
-        """Record that a log has all committed records.
-
-        Raises:
-            StorageFailure: the disk failed; the directory has stopped.
-        """
-        log = self._torn.pop(topic_id_partition, None)
-        if log is not None:
-            try:
-                unmark_torn(self._filesystem, log.directory)
-            except OSError as error:
-                raise self.fail(storage_failure(error, log.directory)) from error
-
     def strays(self, is_known: Callable[[TopicIdPartition], bool]) -> list[PartitionLog]:
         """Logs on disk of partitions that the metadata does not know; they are kept."""
         return [log for log in self.logs() if log.segment_count and not is_known(log.topic_id_partition)]
@@ -378,7 +356,8 @@ class LogManager:
             stale.close(clean=False)
         checkpoint = self._stored.get(log.directory_name, PartitionCheckpoint())
         log.high_watermark = min(max(checkpoint.high_watermark, log.log_start_offset), log.log_end_offset)
-        self._adopt(log)
+        self._logs[key] = log
+        self.torn.load(log)
         del self.quarantined[key], self._end_offsets[key]
         return True
 
@@ -386,7 +365,7 @@ class LogManager:
         log = self._logs.pop(key, None)
         quarantined = self.quarantined.pop(key, None)
         self._end_offsets.pop(key, None)
-        self._torn.pop(key, None)
+        self.torn.forget(key)
         if log is None and quarantined is None:
             return False
         if log is not None:

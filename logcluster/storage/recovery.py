@@ -16,7 +16,7 @@ modifies a byte: the replica goes offline and is fetched again (promise P8). Ind
 are rebuilt from the batch headers if they are missing or inconsistent. Below the recovery point the stored epochs are
 known to be correct, so a mismatch there means that the batch is damaged.
 
-Corruption can look like either of the cases that truncate, so the log is first marked as torn (see `torn_mark`).
+Corruption can look like either of the cases that truncate, so the log is first marked as torn (see `mark_torn`).
 
 Recovered data is made durable before it is used. Without a reboot, a sync is not enough, because an earlier sync may
 have failed (see `rewriting`). Every batch above the recovery point is therefore rewritten as it was read, and a
@@ -42,6 +42,7 @@ from logcluster.storage.checkpoints import (
     PARTITION_METADATA_FILE,
     TEMPORARY_SUFFIX,
     PartitionMetadata,
+    mark_torn,
     read_checked,
 )
 from logcluster.storage.filesystem import File, Filesystem, join
@@ -51,7 +52,6 @@ from logcluster.storage.merging import finish_merge
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.rewriting import Rewriting
 from logcluster.storage.segment import DELETED_SUFFIX, LOG_SUFFIX, Segment
-from logcluster.storage.torn_mark import mark_torn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -139,7 +139,7 @@ class HostedPartitions:
         Raises:
             StorageFailure: the disk failed.
         """
-        torn = self._log_manager.torn_logs()
+        torn = self._log_manager.torn.end_offsets()
         async for some in in_turns(list(self._log_manager.logs()), self._host.clock):
             loaded = await disk.run(partial(_load_all, some, self._host.clock.monotonic_ms()))
             for stored, producers in zip(some, loaded, strict=True):
@@ -188,7 +188,7 @@ class HostedPartitions:
 
     def note_in_sync(self, key: TopicIdPartition) -> None:
         """The replica is in the ISR, so its log no longer counts as torn."""
-        self._log_manager.clear_torn(key)
+        self._log_manager.torn.clear(key)
 
     def update_remote_log(self, key: TopicIdPartition) -> None:
         """Give a partition the state of its records in the object store, if it is hosted and has to do with one."""

@@ -147,7 +147,7 @@ _PATCHES: Final = {
     "sequence-check": Patch(Edit(ProducerStates.check_append, "self._entries.get(producer_id)", "None")),
     # KIP-966: eligible replicas are ignored, and the last leader is elected as if it had every record.
     "eligible-leader-replicas": Patch(
-        Edit(partitions.elect, "for member in eligible:", "for member in ():"),
+        Edit(partitions.elect, "if best is not None:", "if False:"),
         Edit(partitions.elect, "if not eligible:", "if True:"),
         Edit(partitions.elect, "is_unclean=not rules.is_synced", "is_unclean=False"),
     ),

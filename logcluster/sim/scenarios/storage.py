@@ -15,9 +15,8 @@ from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
-from logcluster.storage.checkpoints import LEADER_EPOCHS_FILE
+from logcluster.storage.checkpoints import LEADER_EPOCHS_FILE, is_marked_torn
 from logcluster.storage.recovery import LogRecovery
-from logcluster.storage.torn_mark import is_marked_torn
 
 RECORD_SIZE_BYTES: Final = 300
 SCRUB_REPAIR_MS: Final = 7_000
@@ -215,6 +214,7 @@ SCENARIOS: Final = (
         ablation="middle-corruption-quarantine",
         expected=frozenset({"lost-write"}),
         play=_rot_in_the_middle,
+        options=StageOptions(settings={"broker.torn_log_wait_ms": 1}),  # the wait would hide the ablation
     ),
     Scenario(
         name="rot-after-power-loss",

@@ -1,6 +1,7 @@
 """A log that recovery truncated counts as torn until its replica is in sync."""
 
 import errno
+from operator import attrgetter
 
 import pytest
 
@@ -20,17 +21,17 @@ def corrupt(storage):
 def test_a_truncated_log_stays_torn_through_restarts(corrupt, failure):
     for _ in range(2):
         getattr(corrupt, failure)()
-        assert corrupt.open().torn_logs() == {corrupt.key: 4}
+        assert corrupt.open().torn.end_offsets() == {corrupt.key: 4}
     corrupt.append()
     corrupt.manager.close(clean=True, broker_epoch=1)
-    assert corrupt.open().torn_logs() == {corrupt.key: 6}
+    assert corrupt.open().torn.end_offsets() == {corrupt.key: 6}
 
 
 def test_an_intact_log_is_not_torn(storage):
     storage.append(30)
     storage.log.flush()
     storage.lose_power()
-    assert storage.open().torn_logs() == {}
+    assert storage.open().torn.end_offsets() == {}
 
 
 def test_a_missing_segment_makes_the_log_torn(storage):
@@ -39,7 +40,7 @@ def test_a_missing_segment_makes_the_log_torn(storage):
     storage.lose_power()
     missing = storage.segments()[1]
     storage.disk.remove(f"{storage.directory}/{missing}")
-    assert storage.open().torn_logs() == {storage.key: int(missing.removesuffix(".log"))}
+    assert storage.open().torn.end_offsets() == {storage.key: int(missing.removesuffix(".log"))}
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -49,13 +50,13 @@ def test_the_mark_is_durable_before_the_truncation(corrupt, seed):
     with pytest.raises(StorageFailure):
         corrupt.open()
     corrupt.lose_power(seed)
-    assert corrupt.open().torn_logs() == {corrupt.key: 4}
+    assert corrupt.open().torn.end_offsets() == {corrupt.key: 4}
 
 
-@pytest.mark.parametrize("action", ["clear_torn", "delete"])
+@pytest.mark.parametrize("action", ["torn.clear", "delete"])
 def test_the_mark_ends(corrupt, action):
     corrupt.kill()
-    getattr(corrupt.open(), action)(corrupt.key)
-    assert corrupt.manager.torn_logs() == {}
+    attrgetter(action)(corrupt.open())(corrupt.key)
+    assert corrupt.manager.torn.end_offsets() == {}
     corrupt.kill()
-    assert corrupt.open().torn_logs() == {}
+    assert corrupt.open().torn.end_offsets() == {}
