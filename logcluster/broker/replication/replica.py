@@ -170,6 +170,9 @@ class Replica:
     def commit_to(self, high_watermark: int) -> None:
         """Everything below `high_watermark` is committed: readers have more to read."""
         stable_offset = self.last_stable_offset if self.stable_readers else 0
+        transactions = self.producers.transactions
+        if transactions.last_marker_offset >= self.high_watermark:
+            transactions.forget_committed(high_watermark)
         self.high_watermark = high_watermark
         self.log.high_watermark = high_watermark
         if self.readers:

@@ -59,7 +59,7 @@ class TransactionStates:
 
     @property
     def ended(self) -> tuple[EndedTransaction, ...]:
-        """Those whose marker was not known to be committed when somebody asked last."""
+        """The transactions whose markers are not known to be committed."""
         return tuple(self._ended)
 
     def on_batch(self, producer_id: int, producer_epoch: int, base_offset: int) -> None:
@@ -106,11 +106,16 @@ class TransactionStates:
                 return transaction.first_offset
         return default
 
-    def last_stable_offset(self, high_watermark: int) -> int:
-        """Everything below it is committed, and of no transaction whose end may still change."""
+    def forget_committed(self, high_watermark: int) -> None:
+        """Forget the ended transactions whose markers are committed."""
         ended = self._ended
         while ended and ended[0].marker_offset < high_watermark:
             ended.popleft()
+
+    def last_stable_offset(self, high_watermark: int) -> int:
+        """Everything below it is committed, and of no transaction whose end may still change."""
+        self.forget_committed(high_watermark)
+        ended = self._ended
         stable_offset = min(high_watermark, self.first_open_offset(high_watermark))
         return min(stable_offset, ended[0].first_offset) if ended else stable_offset
 

@@ -326,6 +326,19 @@ async def test_a_long_poll_wakes_when_a_transaction_ends_and_not_before() -> Non
 # -- other replicas, other processes -----------------------------------------------------------------------------------
 
 
+async def test_replicas_without_readers_forget_transactions_whose_markers_are_committed() -> None:
+    broker, other = Broker(), Broker()
+    following, log = other.follow(), broker.partition.log
+    for epoch in range(3):
+        offset = await broker.send(b"a", producer=(7, epoch, 0))
+        await broker.end("commit", producer=(7, epoch))
+        following.append(log.read(offset, size_bytes_max=1 << 20, end_offset=log.log_end_offset).data)
+        following.learn_high_watermark(offset + 1)
+        assert other.partition.producers.transactions.ended == ((offset, offset + 1),)
+    following.learn_high_watermark(log.log_end_offset)
+    assert broker.partition.producers.transactions.ended == other.partition.producers.transactions.ended == ()
+
+
 async def test_a_follower_and_a_new_process_know_the_same() -> None:
     broker, other = Broker(segment_bytes=300), Broker(segment_bytes=300)
     await mix(broker)

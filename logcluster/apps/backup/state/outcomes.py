@@ -98,7 +98,7 @@ def _track(states: TransactionStates, data: bytes, position: int, header: BatchH
     marker = read_marker(data[position : position + header.size_bytes], header)
     if marker is not None:
         states.on_marker(marker.producer_id, marker.next_epoch, marker.offset, marker.stable_offset)
-        states.last_stable_offset(marker.offset + 1)  # forgets the ended transactions
+        states.forget_committed(marker.offset + 1)
     return marker
 
 
