@@ -21,6 +21,7 @@ from logcluster.model.limits import (
 )
 from logcluster.rpc.callers import caller_of
 from logcluster.wire import group_messages as messages
+from logcluster.wire.coverage import coverage_fields
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb, groups_pb2_grpc
 from logcluster.wire.status import error_detail
 
@@ -113,14 +114,14 @@ class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
         unknown = [state for state in request.states if state not in STATES]
         if unknown:
             raise InvalidRequest(f"unknown group state {unknown[0]!r}; valid states are {', '.join(STATES)}")
-        listings, loading = await self._groups.list_groups(caller_of(context))
+        listings, coverage = await self._groups.list_groups(caller_of(context))
         return pb.ListGroupsResponse(
             groups=[
                 messages.listing_to_message(listing)
                 for listing in listings
                 if not request.states or listing.state in request.states
             ],
-            loading_partitions=loading,
+            **coverage_fields(coverage),
         )
 
     async def DescribeGroups(  # noqa: N802

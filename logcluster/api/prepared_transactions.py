@@ -9,6 +9,7 @@ from typing import Any
 from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.requests.transactions import PreparedRequests, PreparedTransaction
 from logcluster.rpc.callers import caller_of
+from logcluster.wire.coverage import coverage_fields
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE, OUTCOME_TO_MESSAGE
 
@@ -51,8 +52,8 @@ class PreparedTransactionMethods(transactions_pb2_grpc.TransactionServiceService
         self, request: pb.ListPreparedTransactionsRequest, context: Context
     ) -> pb.ListPreparedTransactionsResponse:
         """List undecided ones that this broker coordinates and the caller may see. Cancellation: atomic."""
-        found, loading = self._prepared.list_undecided(caller_of(context))
-        return pb.ListPreparedTransactionsResponse(transactions=map(_message, found), loading_partitions=loading)
+        found, coverage = self._prepared.list_undecided(caller_of(context))
+        return pb.ListPreparedTransactionsResponse(transactions=map(_message, found), **coverage_fields(coverage))
 
     async def WatchPreparedTransactions(  # noqa: N802
         self, request: pb.WatchPreparedTransactionsRequest, context: Context

@@ -33,6 +33,7 @@ from logcluster.model.queues import QueueOrder, SettlementKind
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.wire.coverage import coverage_fields
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_stalls import stall_to_message
 from logcluster.wire.status import error_detail
@@ -293,9 +294,9 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
                 )
                 for listing in found.queues
             ],
-            loading_partitions=found.loading,
             groups_with_workers=found.groups_with_workers,
             hidden_partition_count=found.hidden_partition_count,
+            **coverage_fields(found.coverage),
         )
 
     async def DeleteQueue(  # noqa: N802

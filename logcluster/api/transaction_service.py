@@ -29,6 +29,7 @@ from logcluster.model.limits import (
 )
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.rpc.callers import caller_of
+from logcluster.wire.coverage import coverage_fields
 from logcluster.wire.gen.logcluster.internal.v1 import (
     transactions_pb2 as internal_pb,
     transactions_pb2_grpc as internal,
@@ -110,7 +111,7 @@ class TransactionServicer(PreparedTransactionMethods):
         self, request: pb.ListTransactionsRequest, context: Context
     ) -> pb.ListTransactionsResponse:
         """List the ids that this broker coordinates and the caller may see. Cancellation: atomic."""
-        listings, loading = await self._requests.list_transactions(caller_of(context), list(request.states) or None)
+        listings, coverage = await self._requests.list_transactions(caller_of(context), list(request.states) or None)
         return pb.ListTransactionsResponse(
             transactions=[
                 pb.TransactionListing(
@@ -123,7 +124,7 @@ class TransactionServicer(PreparedTransactionMethods):
                 )
                 for listing in listings
             ],
-            loading_partitions=loading,
+            **coverage_fields(coverage),
         )
 
     async def DescribeTransactions(  # noqa: N802

@@ -41,7 +41,7 @@ def complete_groups(context: typer.Context, incomplete: str) -> Offered:
     """Consumer groups."""
 
     async def ask(client: Client) -> Offered:
-        return [(listing.group, str(listing.state)) for listing in await client.admin.groups.list()]
+        return [(listing.group, str(listing.state)) for listing in await client.admin.groups.list(allow_partial=True)]
 
     return _ask(context, incomplete, ask)
 
@@ -51,7 +51,7 @@ def complete_queue_groups(context: typer.Context, incomplete: str) -> Offered:
 
     async def ask(client: Client) -> Offered:
         topics: dict[str, list[str]] = {}
-        for listing in await client.admin.queues.list():
+        for listing in await client.admin.queues.list(allow_partial=True):
             topics.setdefault(listing.group, []).append(listing.topic)
         return [(group, ", ".join(names)) for group, names in topics.items()]
 
@@ -62,7 +62,10 @@ def complete_transactional_ids(context: typer.Context, incomplete: str) -> Offer
     """Transactional ids."""
 
     async def ask(client: Client) -> Offered:
-        return [(listing.transactional_id, listing.state) for listing in await client.admin.transactions.list()]
+        return [
+            (listing.transactional_id, listing.state)
+            for listing in await client.admin.transactions.list(allow_partial=True)
+        ]
 
     return _ask(context, incomplete, ask)
 

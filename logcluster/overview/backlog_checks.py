@@ -39,7 +39,7 @@ class Question(NamedTuple):
 
 
 async def _prepared(client: Client) -> list[PreparedFacts]:
-    return await client.admin.transactions.prepared()
+    return await client.admin.transactions.prepared(allow_partial=True)
 
 
 def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
@@ -59,7 +59,7 @@ def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
 
 
 async def _queues(client: Client) -> list[QueueFacts]:
-    groups = list(dict.fromkeys(queue.group for queue in await client.admin.queues.list()))
+    groups = list(dict.fromkeys(queue.group for queue in await client.admin.queues.list(allow_partial=True)))
 
     async def describe(group: str) -> QueueFacts | None:
         try:

@@ -122,12 +122,14 @@ class BacklogSampler:
             per_round: How many groups, and how many queues, to bring up to date.
         """
         self._sees_all, self._per_round = sees_all, per_round
-        self.group_list.refresh(self._client.admin.groups.list)
+        self.group_list.refresh(partial(self._client.admin.groups.list, allow_partial=True))
         self.queue_list.refresh(self._list_queues, every_ms=self._costly_every_ms, version=len(topics))
         self._lag_round.refresh(self._ask_lags)
         self._queue_round.refresh(self._ask_queues)
         self.transactions.refresh(self._open_transactions, every_ms=TRANSACTIONS_EVERY_MS)
-        self.prepared.refresh(self._client.admin.transactions.prepared, every_ms=TRANSACTIONS_EVERY_MS)
+        self.prepared.refresh(
+            partial(self._client.admin.transactions.prepared, allow_partial=True), every_ms=TRANSACTIONS_EVERY_MS
+        )
         versions = self._counter.versions(topics, end_offsets, self._depth_of)
         self.dead_letters.refresh(
             partial(self._count, versions, sees_all=sees_all),
@@ -171,7 +173,7 @@ class BacklogSampler:
 
     async def _list_queues(self) -> dict[str, list[QueueListing]]:
         by_group: dict[str, list[QueueListing]] = {}
-        for listing in await self._client.admin.queues.list():
+        for listing in await self._client.admin.queues.list(allow_partial=True):
             by_group.setdefault(listing.group, []).append(listing)
         return by_group
 
@@ -206,7 +208,7 @@ class BacklogSampler:
 
     async def _open_transactions(self) -> list[TransactionFacts]:
         admin = self._client.admin.transactions
-        listed = await admin.list(states=("ongoing", "committing", "aborting"))
+        listed = await admin.list(states=("ongoing", "committing", "aborting"), allow_partial=True)
         found: list[TransactionFacts] = []
         old = [listing for listing in listed if (listing.open_ms or 0) > OVERDUE_MS_MAX]
         for listing in sorted(old, key=lambda one: one.open_ms or 0, reverse=True)[:TRANSACTIONS_DESCRIBED_MAX]:

@@ -26,18 +26,20 @@ class BlockingGroupAdmin(Blocking, of=_GroupAdmin):
 
     _target: _GroupAdmin
 
-    def list(self, *, states: Sequence[str] = ()) -> builtins.list[GroupListing]:
-        """Return the groups, sorted by name. A group whose coordinator is changing may be missing.
+    def list(self, *, states: Sequence[str] = (), allow_partial: bool = False) -> builtins.list[GroupListing]:
+        """Return the groups, sorted by name.
 
         Args:
             states: Return only groups in these states: `"empty"`, `"assigning"`, `"reconciling"` or `"stable"`.
                 Defaults to all states.
+            allow_partial: Omit groups whose coordinator is offline, instead of failing.
 
         Raises:
             InvalidRequest: A state is unknown.
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.list(states=states))
+        return self._wait(self._target.list(states=states, allow_partial=allow_partial))
 
     def describe(self, *groups: str) -> builtins.list[GroupFacts]:
         """Return the state, members and committed offsets of groups, in the order of the arguments.

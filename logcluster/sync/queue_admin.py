@@ -17,13 +17,17 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
 
     _target: _QueueAdmin
 
-    def list(self) -> builtins.list[QueueListing]:
-        """Return all queues, sorted by group and topic. A partition whose state is moving may be missing.
+    def list(self, *, allow_partial: bool = False) -> builtins.list[QueueListing]:
+        """Return all queues, sorted by group and topic.
+
+        Args:
+            allow_partial: Omit partitions whose coordinator is offline, instead of failing.
 
         Raises:
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.list())
+        return self._wait(self._target.list(allow_partial=allow_partial))
 
     def configured_groups(self) -> builtins.list[str]:
         """Return the sorted names of the groups that have queue settings, including groups without a queue.
@@ -44,6 +48,8 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
 
     def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
+
+        Partitions whose coordinator is offline are omitted.
 
         Args:
             group: The group name.

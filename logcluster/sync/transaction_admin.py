@@ -19,28 +19,32 @@ class BlockingTransactionAdmin(Blocking, of=_TransactionAdmin):
 
     _target: _TransactionAdmin
 
-    def list(self, *, states: Sequence[str] = ()) -> builtins.list[TransactionListing]:
-        """Return the transactional ids in sorted order. An id whose coordinator is changing may be missing.
+    def list(self, *, states: Sequence[str] = (), allow_partial: bool = False) -> builtins.list[TransactionListing]:
+        """Return the transactional ids in sorted order.
 
         Args:
             states: Return only ids in these states: `"empty"`, `"ongoing"`, `"committing"` or `"aborting"`. Defaults to
                 all states.
+            allow_partial: Omit ids whose coordinator is offline, instead of failing.
 
         Raises:
             InvalidRequest: A state is unknown.
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.list(states=states))
+        return self._wait(self._target.list(states=states, allow_partial=allow_partial))
 
-    def prepared(self) -> builtins.list[PreparedFacts]:
+    def prepared(self, *, allow_partial: bool = False) -> builtins.list[PreparedFacts]:
         """Return the undecided prepared transactions, oldest first. Decide them with `Client.resume`.
 
-        A transaction whose coordinator is changing may be missing.
+        Args:
+            allow_partial: Omit transactions whose coordinator is offline, instead of failing.
 
         Raises:
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.prepared())
+        return self._wait(self._target.prepared(allow_partial=allow_partial))
 
     def describe(self, *transactional_ids: str) -> builtins.list[TransactionFacts]:
         """Return the state, participants and last outcome of transactional ids, in the order of the arguments.

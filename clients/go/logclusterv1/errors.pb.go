@@ -130,6 +130,80 @@ func (x *ErrorDetail) GetFacts() map[string]string {
 	return nil
 }
 
+// The part of a coordinator's state that one broker's list covers. The responses of all brokers
+// are complete if every partition is in the `listed_partitions` of one of them. Otherwise a
+// coordinator is changing or offline. Brokers before 0.13.0 leave this unset.
+type ListCoverage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The coordinator's internal topic.
+	Topic string `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	// 0 if the topic does not exist.
+	PartitionCount   int32   `protobuf:"varint,2,opt,name=partition_count,json=partitionCount,proto3" json:"partition_count,omitempty"`
+	ListedPartitions []int32 `protobuf:"varint,3,rep,packed,name=listed_partitions,json=listedPartitions,proto3" json:"listed_partitions,omitempty"`
+	// Partitions without a leader, according to this broker's metadata.
+	OfflinePartitions []int32 `protobuf:"varint,4,rep,packed,name=offline_partitions,json=offlinePartitions,proto3" json:"offline_partitions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ListCoverage) Reset() {
+	*x = ListCoverage{}
+	mi := &file_logcluster_v1_errors_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCoverage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCoverage) ProtoMessage() {}
+
+func (x *ListCoverage) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_errors_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCoverage.ProtoReflect.Descriptor instead.
+func (*ListCoverage) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_errors_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ListCoverage) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *ListCoverage) GetPartitionCount() int32 {
+	if x != nil {
+		return x.PartitionCount
+	}
+	return 0
+}
+
+func (x *ListCoverage) GetListedPartitions() []int32 {
+	if x != nil {
+		return x.ListedPartitions
+	}
+	return nil
+}
+
+func (x *ListCoverage) GetOfflinePartitions() []int32 {
+	if x != nil {
+		return x.OfflinePartitions
+	}
+	return nil
+}
+
 var File_logcluster_v1_errors_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_errors_proto_rawDesc = "" +
@@ -147,7 +221,12 @@ const file_logcluster_v1_errors_proto_rawDesc = "" +
 	"\n" +
 	"FactsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\xa1\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x01\n" +
+	"\fListCoverage\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12'\n" +
+	"\x0fpartition_count\x18\x02 \x01(\x05R\x0epartitionCount\x12+\n" +
+	"\x11listed_partitions\x18\x03 \x03(\x05R\x10listedPartitions\x12-\n" +
+	"\x12offline_partitions\x18\x04 \x03(\x05R\x11offlinePartitionsB\xa1\x01\n" +
 	"\x11com.logcluster.v1B\vErrorsProtoP\x01Z*logcluster.example/clients/go/logclusterv1\xa2\x02\x03LXX\xaa\x02\rLogcluster.V1\xca\x02\rLogcluster\\V1\xe2\x02\x19Logcluster\\V1\\GPBMetadata\xea\x02\x0eLogcluster::V1b\x06proto3"
 
 var (
@@ -162,13 +241,14 @@ func file_logcluster_v1_errors_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_errors_proto_rawDescData
 }
 
-var file_logcluster_v1_errors_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_logcluster_v1_errors_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_logcluster_v1_errors_proto_goTypes = []any{
-	(*ErrorDetail)(nil), // 0: logcluster.v1.ErrorDetail
-	nil,                 // 1: logcluster.v1.ErrorDetail.FactsEntry
+	(*ErrorDetail)(nil),  // 0: logcluster.v1.ErrorDetail
+	(*ListCoverage)(nil), // 1: logcluster.v1.ListCoverage
+	nil,                  // 2: logcluster.v1.ErrorDetail.FactsEntry
 }
 var file_logcluster_v1_errors_proto_depIdxs = []int32{
-	1, // 0: logcluster.v1.ErrorDetail.facts:type_name -> logcluster.v1.ErrorDetail.FactsEntry
+	2, // 0: logcluster.v1.ErrorDetail.facts:type_name -> logcluster.v1.ErrorDetail.FactsEntry
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -187,7 +267,7 @@ func file_logcluster_v1_errors_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_errors_proto_rawDesc), len(file_logcluster_v1_errors_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

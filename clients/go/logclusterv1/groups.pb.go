@@ -1395,7 +1395,8 @@ type ListGroupsResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Groups []*GroupListing        `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	// Shards on this broker that are still loading. Retry to get their groups.
-	LoadingPartitions []int32 `protobuf:"varint,2,rep,packed,name=loading_partitions,json=loadingPartitions,proto3" json:"loading_partitions,omitempty"`
+	LoadingPartitions []int32       `protobuf:"varint,2,rep,packed,name=loading_partitions,json=loadingPartitions,proto3" json:"loading_partitions,omitempty"`
+	Coverage          *ListCoverage `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1440,6 +1441,13 @@ func (x *ListGroupsResponse) GetGroups() []*GroupListing {
 func (x *ListGroupsResponse) GetLoadingPartitions() []int32 {
 	if x != nil {
 		return x.LoadingPartitions
+	}
+	return nil
+}
+
+func (x *ListGroupsResponse) GetCoverage() *ListCoverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -2416,10 +2424,11 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\x15DeleteOffsetsResponse\x12;\n" +
 	"\aresults\x18\x01 \x03(\v2!.logcluster.v1.OffsetCommitResultR\aresults\"+\n" +
 	"\x11ListGroupsRequest\x12\x16\n" +
-	"\x06states\x18\x01 \x03(\tR\x06states\"x\n" +
+	"\x06states\x18\x01 \x03(\tR\x06states\"\xb1\x01\n" +
 	"\x12ListGroupsResponse\x123\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1b.logcluster.v1.GroupListingR\x06groups\x12-\n" +
-	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\"\xb7\x01\n" +
+	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\x127\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x1b.logcluster.v1.ListCoverageR\bcoverage\"\xb7\x01\n" +
 	"\fGroupListing\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12!\n" +
@@ -2565,6 +2574,7 @@ var file_logcluster_v1_groups_proto_goTypes = []any{
 	nil,                              // 32: logcluster.v1.GroupEvent.PartitionCountsEntry
 	(*ErrorDetail)(nil),              // 33: logcluster.v1.ErrorDetail
 	(*TransactionIdentity)(nil),      // 34: logcluster.v1.TransactionIdentity
+	(*ListCoverage)(nil),             // 35: logcluster.v1.ListCoverage
 }
 var file_logcluster_v1_groups_proto_depIdxs = []int32{
 	2,  // 0: logcluster.v1.FindCoordinatorsResponse.coordinators:type_name -> logcluster.v1.Coordinator
@@ -2584,42 +2594,43 @@ var file_logcluster_v1_groups_proto_depIdxs = []int32{
 	3,  // 14: logcluster.v1.DeleteOffsetsRequest.topics:type_name -> logcluster.v1.TopicPartitions
 	13, // 15: logcluster.v1.DeleteOffsetsResponse.results:type_name -> logcluster.v1.OffsetCommitResult
 	21, // 16: logcluster.v1.ListGroupsResponse.groups:type_name -> logcluster.v1.GroupListing
-	24, // 17: logcluster.v1.DescribeGroupsResponse.groups:type_name -> logcluster.v1.GroupDescription
-	25, // 18: logcluster.v1.GroupDescription.members:type_name -> logcluster.v1.MemberDescription
-	33, // 19: logcluster.v1.GroupDescription.error:type_name -> logcluster.v1.ErrorDetail
-	16, // 20: logcluster.v1.GroupDescription.offsets:type_name -> logcluster.v1.CommittedOffset
-	5,  // 21: logcluster.v1.MemberDescription.subscription:type_name -> logcluster.v1.Subscription
-	4,  // 22: logcluster.v1.MemberDescription.assignment:type_name -> logcluster.v1.Assignment
-	4,  // 23: logcluster.v1.MemberDescription.target:type_name -> logcluster.v1.Assignment
-	28, // 24: logcluster.v1.DeleteGroupsResponse.results:type_name -> logcluster.v1.DeleteGroupResult
-	33, // 25: logcluster.v1.DeleteGroupResult.error:type_name -> logcluster.v1.ErrorDetail
-	31, // 26: logcluster.v1.ListGroupEventsResponse.events:type_name -> logcluster.v1.GroupEvent
-	32, // 27: logcluster.v1.GroupEvent.partition_counts:type_name -> logcluster.v1.GroupEvent.PartitionCountsEntry
-	0,  // 28: logcluster.v1.GroupService.FindCoordinators:input_type -> logcluster.v1.FindCoordinatorsRequest
-	6,  // 29: logcluster.v1.GroupService.Heartbeat:input_type -> logcluster.v1.HeartbeatRequest
-	8,  // 30: logcluster.v1.GroupService.WatchMembership:input_type -> logcluster.v1.WatchMembershipRequest
-	10, // 31: logcluster.v1.GroupService.CommitOffsets:input_type -> logcluster.v1.CommitOffsetsRequest
-	14, // 32: logcluster.v1.GroupService.FetchOffsets:input_type -> logcluster.v1.FetchOffsetsRequest
-	17, // 33: logcluster.v1.GroupService.DeleteOffsets:input_type -> logcluster.v1.DeleteOffsetsRequest
-	19, // 34: logcluster.v1.GroupService.ListGroups:input_type -> logcluster.v1.ListGroupsRequest
-	22, // 35: logcluster.v1.GroupService.DescribeGroups:input_type -> logcluster.v1.DescribeGroupsRequest
-	26, // 36: logcluster.v1.GroupService.DeleteGroups:input_type -> logcluster.v1.DeleteGroupsRequest
-	29, // 37: logcluster.v1.GroupService.ListGroupEvents:input_type -> logcluster.v1.ListGroupEventsRequest
-	1,  // 38: logcluster.v1.GroupService.FindCoordinators:output_type -> logcluster.v1.FindCoordinatorsResponse
-	7,  // 39: logcluster.v1.GroupService.Heartbeat:output_type -> logcluster.v1.HeartbeatResponse
-	9,  // 40: logcluster.v1.GroupService.WatchMembership:output_type -> logcluster.v1.WatchMembershipResponse
-	12, // 41: logcluster.v1.GroupService.CommitOffsets:output_type -> logcluster.v1.CommitOffsetsResponse
-	15, // 42: logcluster.v1.GroupService.FetchOffsets:output_type -> logcluster.v1.FetchOffsetsResponse
-	18, // 43: logcluster.v1.GroupService.DeleteOffsets:output_type -> logcluster.v1.DeleteOffsetsResponse
-	20, // 44: logcluster.v1.GroupService.ListGroups:output_type -> logcluster.v1.ListGroupsResponse
-	23, // 45: logcluster.v1.GroupService.DescribeGroups:output_type -> logcluster.v1.DescribeGroupsResponse
-	27, // 46: logcluster.v1.GroupService.DeleteGroups:output_type -> logcluster.v1.DeleteGroupsResponse
-	30, // 47: logcluster.v1.GroupService.ListGroupEvents:output_type -> logcluster.v1.ListGroupEventsResponse
-	38, // [38:48] is the sub-list for method output_type
-	28, // [28:38] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	35, // 17: logcluster.v1.ListGroupsResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	24, // 18: logcluster.v1.DescribeGroupsResponse.groups:type_name -> logcluster.v1.GroupDescription
+	25, // 19: logcluster.v1.GroupDescription.members:type_name -> logcluster.v1.MemberDescription
+	33, // 20: logcluster.v1.GroupDescription.error:type_name -> logcluster.v1.ErrorDetail
+	16, // 21: logcluster.v1.GroupDescription.offsets:type_name -> logcluster.v1.CommittedOffset
+	5,  // 22: logcluster.v1.MemberDescription.subscription:type_name -> logcluster.v1.Subscription
+	4,  // 23: logcluster.v1.MemberDescription.assignment:type_name -> logcluster.v1.Assignment
+	4,  // 24: logcluster.v1.MemberDescription.target:type_name -> logcluster.v1.Assignment
+	28, // 25: logcluster.v1.DeleteGroupsResponse.results:type_name -> logcluster.v1.DeleteGroupResult
+	33, // 26: logcluster.v1.DeleteGroupResult.error:type_name -> logcluster.v1.ErrorDetail
+	31, // 27: logcluster.v1.ListGroupEventsResponse.events:type_name -> logcluster.v1.GroupEvent
+	32, // 28: logcluster.v1.GroupEvent.partition_counts:type_name -> logcluster.v1.GroupEvent.PartitionCountsEntry
+	0,  // 29: logcluster.v1.GroupService.FindCoordinators:input_type -> logcluster.v1.FindCoordinatorsRequest
+	6,  // 30: logcluster.v1.GroupService.Heartbeat:input_type -> logcluster.v1.HeartbeatRequest
+	8,  // 31: logcluster.v1.GroupService.WatchMembership:input_type -> logcluster.v1.WatchMembershipRequest
+	10, // 32: logcluster.v1.GroupService.CommitOffsets:input_type -> logcluster.v1.CommitOffsetsRequest
+	14, // 33: logcluster.v1.GroupService.FetchOffsets:input_type -> logcluster.v1.FetchOffsetsRequest
+	17, // 34: logcluster.v1.GroupService.DeleteOffsets:input_type -> logcluster.v1.DeleteOffsetsRequest
+	19, // 35: logcluster.v1.GroupService.ListGroups:input_type -> logcluster.v1.ListGroupsRequest
+	22, // 36: logcluster.v1.GroupService.DescribeGroups:input_type -> logcluster.v1.DescribeGroupsRequest
+	26, // 37: logcluster.v1.GroupService.DeleteGroups:input_type -> logcluster.v1.DeleteGroupsRequest
+	29, // 38: logcluster.v1.GroupService.ListGroupEvents:input_type -> logcluster.v1.ListGroupEventsRequest
+	1,  // 39: logcluster.v1.GroupService.FindCoordinators:output_type -> logcluster.v1.FindCoordinatorsResponse
+	7,  // 40: logcluster.v1.GroupService.Heartbeat:output_type -> logcluster.v1.HeartbeatResponse
+	9,  // 41: logcluster.v1.GroupService.WatchMembership:output_type -> logcluster.v1.WatchMembershipResponse
+	12, // 42: logcluster.v1.GroupService.CommitOffsets:output_type -> logcluster.v1.CommitOffsetsResponse
+	15, // 43: logcluster.v1.GroupService.FetchOffsets:output_type -> logcluster.v1.FetchOffsetsResponse
+	18, // 44: logcluster.v1.GroupService.DeleteOffsets:output_type -> logcluster.v1.DeleteOffsetsResponse
+	20, // 45: logcluster.v1.GroupService.ListGroups:output_type -> logcluster.v1.ListGroupsResponse
+	23, // 46: logcluster.v1.GroupService.DescribeGroups:output_type -> logcluster.v1.DescribeGroupsResponse
+	27, // 47: logcluster.v1.GroupService.DeleteGroups:output_type -> logcluster.v1.DeleteGroupsResponse
+	30, // 48: logcluster.v1.GroupService.ListGroupEvents:output_type -> logcluster.v1.ListGroupEventsResponse
+	39, // [39:49] is the sub-list for method output_type
+	29, // [29:39] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_groups_proto_init() }

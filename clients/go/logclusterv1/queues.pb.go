@@ -2065,7 +2065,9 @@ type ListQueuesResponse struct {
 	HiddenPartitionCount int32 `protobuf:"varint,4,opt,name=hidden_partition_count,json=hiddenPartitionCount,proto3" json:"hidden_partition_count,omitempty"`
 	// With `stalls_only`: the stalls that have lasted for several seconds in the partitions that this
 	// broker leads.
-	Stalls        []*QueueStall `protobuf:"bytes,5,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	Stalls []*QueueStall `protobuf:"bytes,5,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	// Unset with `stalls_only`.
+	Coverage      *ListCoverage `protobuf:"bytes,6,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2131,6 +2133,13 @@ func (x *ListQueuesResponse) GetHiddenPartitionCount() int32 {
 func (x *ListQueuesResponse) GetStalls() []*QueueStall {
 	if x != nil {
 		return x.Stalls
+	}
+	return nil
+}
+
+func (x *ListQueuesResponse) GetCoverage() *ListCoverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -2689,13 +2698,14 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x1f\n" +
 	"\vstalls_only\x18\x03 \x01(\bR\n" +
-	"stallsOnly\"\x91\x02\n" +
+	"stallsOnly\"\xca\x02\n" +
 	"\x12ListQueuesResponse\x123\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1b.logcluster.v1.QueueListingR\x06queues\x12-\n" +
 	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\x12.\n" +
 	"\x13groups_with_workers\x18\x03 \x03(\tR\x11groupsWithWorkers\x124\n" +
 	"\x16hidden_partition_count\x18\x04 \x01(\x05R\x14hiddenPartitionCount\x121\n" +
-	"\x06stalls\x18\x05 \x03(\v2\x19.logcluster.v1.QueueStallR\x06stalls\"u\n" +
+	"\x06stalls\x18\x05 \x03(\v2\x19.logcluster.v1.QueueStallR\x06stalls\x127\n" +
+	"\bcoverage\x18\x06 \x01(\v2\x1b.logcluster.v1.ListCoverageR\bcoverage\"u\n" +
 	"\fQueueListing\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x19\n" +
@@ -2808,6 +2818,7 @@ var file_logcluster_v1_queues_proto_goTypes = []any{
 	(*Record)(nil),                    // 37: logcluster.v1.Record
 	(*TransactionIdentity)(nil),       // 38: logcluster.v1.TransactionIdentity
 	(*ErrorDetail)(nil),               // 39: logcluster.v1.ErrorDetail
+	(*ListCoverage)(nil),              // 40: logcluster.v1.ListCoverage
 }
 var file_logcluster_v1_queues_proto_depIdxs = []int32{
 	0,  // 0: logcluster.v1.OpenQueueSessionRequest.order:type_name -> logcluster.v1.QueueOrder
@@ -2837,31 +2848,32 @@ var file_logcluster_v1_queues_proto_depIdxs = []int32{
 	17, // 24: logcluster.v1.DecideRecordsResponse.refused:type_name -> logcluster.v1.RefusedSettlement
 	29, // 25: logcluster.v1.ListQueuesResponse.queues:type_name -> logcluster.v1.QueueListing
 	7,  // 26: logcluster.v1.ListQueuesResponse.stalls:type_name -> logcluster.v1.QueueStall
-	3,  // 27: logcluster.v1.QueueService.OpenQueueSession:input_type -> logcluster.v1.OpenQueueSessionRequest
-	8,  // 28: logcluster.v1.QueueService.AcquireRecords:input_type -> logcluster.v1.AcquireRecordsRequest
-	12, // 29: logcluster.v1.QueueService.SettleRecords:input_type -> logcluster.v1.SettleRecordsRequest
-	18, // 30: logcluster.v1.QueueService.DescribeQueue:input_type -> logcluster.v1.DescribeQueueRequest
-	22, // 31: logcluster.v1.QueueService.PeekQueue:input_type -> logcluster.v1.PeekQueueRequest
-	25, // 32: logcluster.v1.QueueService.DecideRecords:input_type -> logcluster.v1.DecideRecordsRequest
-	30, // 33: logcluster.v1.QueueService.PurgeQueue:input_type -> logcluster.v1.PurgeQueueRequest
-	27, // 34: logcluster.v1.QueueService.ListQueues:input_type -> logcluster.v1.ListQueuesRequest
-	34, // 35: logcluster.v1.QueueService.DeleteQueue:input_type -> logcluster.v1.DeleteQueueRequest
-	32, // 36: logcluster.v1.QueueService.ResetQueue:input_type -> logcluster.v1.ResetQueueRequest
-	6,  // 37: logcluster.v1.QueueService.OpenQueueSession:output_type -> logcluster.v1.OpenQueueSessionResponse
-	9,  // 38: logcluster.v1.QueueService.AcquireRecords:output_type -> logcluster.v1.AcquireRecordsResponse
-	15, // 39: logcluster.v1.QueueService.SettleRecords:output_type -> logcluster.v1.SettleRecordsResponse
-	19, // 40: logcluster.v1.QueueService.DescribeQueue:output_type -> logcluster.v1.DescribeQueueResponse
-	23, // 41: logcluster.v1.QueueService.PeekQueue:output_type -> logcluster.v1.PeekQueueResponse
-	26, // 42: logcluster.v1.QueueService.DecideRecords:output_type -> logcluster.v1.DecideRecordsResponse
-	31, // 43: logcluster.v1.QueueService.PurgeQueue:output_type -> logcluster.v1.PurgeQueueResponse
-	28, // 44: logcluster.v1.QueueService.ListQueues:output_type -> logcluster.v1.ListQueuesResponse
-	35, // 45: logcluster.v1.QueueService.DeleteQueue:output_type -> logcluster.v1.DeleteQueueResponse
-	33, // 46: logcluster.v1.QueueService.ResetQueue:output_type -> logcluster.v1.ResetQueueResponse
-	37, // [37:47] is the sub-list for method output_type
-	27, // [27:37] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	40, // 27: logcluster.v1.ListQueuesResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	3,  // 28: logcluster.v1.QueueService.OpenQueueSession:input_type -> logcluster.v1.OpenQueueSessionRequest
+	8,  // 29: logcluster.v1.QueueService.AcquireRecords:input_type -> logcluster.v1.AcquireRecordsRequest
+	12, // 30: logcluster.v1.QueueService.SettleRecords:input_type -> logcluster.v1.SettleRecordsRequest
+	18, // 31: logcluster.v1.QueueService.DescribeQueue:input_type -> logcluster.v1.DescribeQueueRequest
+	22, // 32: logcluster.v1.QueueService.PeekQueue:input_type -> logcluster.v1.PeekQueueRequest
+	25, // 33: logcluster.v1.QueueService.DecideRecords:input_type -> logcluster.v1.DecideRecordsRequest
+	30, // 34: logcluster.v1.QueueService.PurgeQueue:input_type -> logcluster.v1.PurgeQueueRequest
+	27, // 35: logcluster.v1.QueueService.ListQueues:input_type -> logcluster.v1.ListQueuesRequest
+	34, // 36: logcluster.v1.QueueService.DeleteQueue:input_type -> logcluster.v1.DeleteQueueRequest
+	32, // 37: logcluster.v1.QueueService.ResetQueue:input_type -> logcluster.v1.ResetQueueRequest
+	6,  // 38: logcluster.v1.QueueService.OpenQueueSession:output_type -> logcluster.v1.OpenQueueSessionResponse
+	9,  // 39: logcluster.v1.QueueService.AcquireRecords:output_type -> logcluster.v1.AcquireRecordsResponse
+	15, // 40: logcluster.v1.QueueService.SettleRecords:output_type -> logcluster.v1.SettleRecordsResponse
+	19, // 41: logcluster.v1.QueueService.DescribeQueue:output_type -> logcluster.v1.DescribeQueueResponse
+	23, // 42: logcluster.v1.QueueService.PeekQueue:output_type -> logcluster.v1.PeekQueueResponse
+	26, // 43: logcluster.v1.QueueService.DecideRecords:output_type -> logcluster.v1.DecideRecordsResponse
+	31, // 44: logcluster.v1.QueueService.PurgeQueue:output_type -> logcluster.v1.PurgeQueueResponse
+	28, // 45: logcluster.v1.QueueService.ListQueues:output_type -> logcluster.v1.ListQueuesResponse
+	35, // 46: logcluster.v1.QueueService.DeleteQueue:output_type -> logcluster.v1.DeleteQueueResponse
+	33, // 47: logcluster.v1.QueueService.ResetQueue:output_type -> logcluster.v1.ResetQueueResponse
+	38, // [38:48] is the sub-list for method output_type
+	28, // [28:38] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_queues_proto_init() }

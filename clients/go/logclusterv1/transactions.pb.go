@@ -655,7 +655,8 @@ type ListTransactionsResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Transactions []*TransactionListing  `protobuf:"bytes,1,rep,name=transactions,proto3" json:"transactions,omitempty"`
 	// Shards on this broker that are still loading. Retry to get their transactions.
-	LoadingPartitions []int32 `protobuf:"varint,2,rep,packed,name=loading_partitions,json=loadingPartitions,proto3" json:"loading_partitions,omitempty"`
+	LoadingPartitions []int32       `protobuf:"varint,2,rep,packed,name=loading_partitions,json=loadingPartitions,proto3" json:"loading_partitions,omitempty"`
+	Coverage          *ListCoverage `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -700,6 +701,13 @@ func (x *ListTransactionsResponse) GetTransactions() []*TransactionListing {
 func (x *ListTransactionsResponse) GetLoadingPartitions() []int32 {
 	if x != nil {
 		return x.LoadingPartitions
+	}
+	return nil
+}
+
+func (x *ListTransactionsResponse) GetCoverage() *ListCoverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -1783,7 +1791,8 @@ type ListPreparedTransactionsResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Transactions []*PreparedTransaction `protobuf:"bytes,1,rep,name=transactions,proto3" json:"transactions,omitempty"`
 	// Shards on this broker that are still loading. Retry to get their transactions.
-	LoadingPartitions []int32 `protobuf:"varint,2,rep,packed,name=loading_partitions,json=loadingPartitions,proto3" json:"loading_partitions,omitempty"`
+	LoadingPartitions []int32       `protobuf:"varint,2,rep,packed,name=loading_partitions,json=loadingPartitions,proto3" json:"loading_partitions,omitempty"`
+	Coverage          *ListCoverage `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1828,6 +1837,13 @@ func (x *ListPreparedTransactionsResponse) GetTransactions() []*PreparedTransact
 func (x *ListPreparedTransactionsResponse) GetLoadingPartitions() []int32 {
 	if x != nil {
 		return x.LoadingPartitions
+	}
+	return nil
+}
+
+func (x *ListPreparedTransactionsResponse) GetCoverage() *ListCoverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -1972,10 +1988,11 @@ const file_logcluster_v1_transactions_proto_rawDesc = "" +
 	"producerId\x12%\n" +
 	"\x0eproducer_epoch\x18\x02 \x01(\x05R\rproducerEpoch\"1\n" +
 	"\x17ListTransactionsRequest\x12\x16\n" +
-	"\x06states\x18\x01 \x03(\tR\x06states\"\x90\x01\n" +
+	"\x06states\x18\x01 \x03(\tR\x06states\"\xc9\x01\n" +
 	"\x18ListTransactionsResponse\x12E\n" +
 	"\ftransactions\x18\x01 \x03(\v2!.logcluster.v1.TransactionListingR\ftransactions\x12-\n" +
-	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\"\xd5\x01\n" +
+	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\x127\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x1b.logcluster.v1.ListCoverageR\bcoverage\"\xd5\x01\n" +
 	"\x12TransactionListing\x12)\n" +
 	"\x10transactional_id\x18\x01 \x01(\tR\x0ftransactionalId\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1f\n" +
@@ -2057,10 +2074,11 @@ const file_logcluster_v1_transactions_proto_rawDesc = "" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12;\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2!.logcluster.v1.TransactionOutcomeR\aoutcome\" \n" +
 	"\x1eEndPreparedTransactionResponse\"!\n" +
-	"\x1fListPreparedTransactionsRequest\"\x99\x01\n" +
+	"\x1fListPreparedTransactionsRequest\"\xd2\x01\n" +
 	" ListPreparedTransactionsResponse\x12F\n" +
 	"\ftransactions\x18\x01 \x03(\v2\".logcluster.v1.PreparedTransactionR\ftransactions\x12-\n" +
-	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\"6\n" +
+	"\x12loading_partitions\x18\x02 \x03(\x05R\x11loadingPartitions\x127\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x1b.logcluster.v1.ListCoverageR\bcoverage\"6\n" +
 	" WatchPreparedTransactionsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"9\n" +
 	"!WatchPreparedTransactionsResponse\x12\x14\n" +
@@ -2132,6 +2150,7 @@ var file_logcluster_v1_transactions_proto_goTypes = []any{
 	(*WatchPreparedTransactionsRequest)(nil),    // 30: logcluster.v1.WatchPreparedTransactionsRequest
 	(*WatchPreparedTransactionsResponse)(nil),   // 31: logcluster.v1.WatchPreparedTransactionsResponse
 	(*ErrorDetail)(nil),                         // 32: logcluster.v1.ErrorDetail
+	(*ListCoverage)(nil),                        // 33: logcluster.v1.ListCoverage
 }
 var file_logcluster_v1_transactions_proto_depIdxs = []int32{
 	4,  // 0: logcluster.v1.FindTransactionCoordinatorsResponse.coordinators:type_name -> logcluster.v1.TransactionCoordinator
@@ -2140,44 +2159,46 @@ var file_logcluster_v1_transactions_proto_depIdxs = []int32{
 	1,  // 3: logcluster.v1.EndTransactionRequest.transaction:type_name -> logcluster.v1.TransactionIdentity
 	0,  // 4: logcluster.v1.EndTransactionRequest.outcome:type_name -> logcluster.v1.TransactionOutcome
 	11, // 5: logcluster.v1.ListTransactionsResponse.transactions:type_name -> logcluster.v1.TransactionListing
-	14, // 6: logcluster.v1.DescribeTransactionsResponse.transactions:type_name -> logcluster.v1.TransactionDescription
-	16, // 7: logcluster.v1.TransactionDescription.partitions:type_name -> logcluster.v1.TransactionPartition
-	32, // 8: logcluster.v1.TransactionDescription.error:type_name -> logcluster.v1.ErrorDetail
-	15, // 9: logcluster.v1.TransactionDescription.queues:type_name -> logcluster.v1.TransactionQueue
-	20, // 10: logcluster.v1.PrepareTransactionRequest.records:type_name -> logcluster.v1.PreparedRecords
-	21, // 11: logcluster.v1.PreparedRecords.batches:type_name -> logcluster.v1.PreparedBatch
-	25, // 12: logcluster.v1.DescribePreparedTransactionResponse.transaction:type_name -> logcluster.v1.PreparedTransaction
-	20, // 13: logcluster.v1.DescribePreparedTransactionResponse.records:type_name -> logcluster.v1.PreparedRecords
-	0,  // 14: logcluster.v1.PreparedTransaction.outcome:type_name -> logcluster.v1.TransactionOutcome
-	0,  // 15: logcluster.v1.EndPreparedTransactionRequest.outcome:type_name -> logcluster.v1.TransactionOutcome
-	25, // 16: logcluster.v1.ListPreparedTransactionsResponse.transactions:type_name -> logcluster.v1.PreparedTransaction
-	2,  // 17: logcluster.v1.TransactionService.FindTransactionCoordinators:input_type -> logcluster.v1.FindTransactionCoordinatorsRequest
-	5,  // 18: logcluster.v1.TransactionService.InitTransactions:input_type -> logcluster.v1.InitTransactionsRequest
-	7,  // 19: logcluster.v1.TransactionService.EndTransaction:input_type -> logcluster.v1.EndTransactionRequest
-	9,  // 20: logcluster.v1.TransactionService.ListTransactions:input_type -> logcluster.v1.ListTransactionsRequest
-	12, // 21: logcluster.v1.TransactionService.DescribeTransactions:input_type -> logcluster.v1.DescribeTransactionsRequest
-	17, // 22: logcluster.v1.TransactionService.AbortTransaction:input_type -> logcluster.v1.AbortTransactionRequest
-	19, // 23: logcluster.v1.TransactionService.PrepareTransaction:input_type -> logcluster.v1.PrepareTransactionRequest
-	23, // 24: logcluster.v1.TransactionService.DescribePreparedTransaction:input_type -> logcluster.v1.DescribePreparedTransactionRequest
-	26, // 25: logcluster.v1.TransactionService.EndPreparedTransaction:input_type -> logcluster.v1.EndPreparedTransactionRequest
-	28, // 26: logcluster.v1.TransactionService.ListPreparedTransactions:input_type -> logcluster.v1.ListPreparedTransactionsRequest
-	30, // 27: logcluster.v1.TransactionService.WatchPreparedTransactions:input_type -> logcluster.v1.WatchPreparedTransactionsRequest
-	3,  // 28: logcluster.v1.TransactionService.FindTransactionCoordinators:output_type -> logcluster.v1.FindTransactionCoordinatorsResponse
-	6,  // 29: logcluster.v1.TransactionService.InitTransactions:output_type -> logcluster.v1.InitTransactionsResponse
-	8,  // 30: logcluster.v1.TransactionService.EndTransaction:output_type -> logcluster.v1.EndTransactionResponse
-	10, // 31: logcluster.v1.TransactionService.ListTransactions:output_type -> logcluster.v1.ListTransactionsResponse
-	13, // 32: logcluster.v1.TransactionService.DescribeTransactions:output_type -> logcluster.v1.DescribeTransactionsResponse
-	18, // 33: logcluster.v1.TransactionService.AbortTransaction:output_type -> logcluster.v1.AbortTransactionResponse
-	22, // 34: logcluster.v1.TransactionService.PrepareTransaction:output_type -> logcluster.v1.PrepareTransactionResponse
-	24, // 35: logcluster.v1.TransactionService.DescribePreparedTransaction:output_type -> logcluster.v1.DescribePreparedTransactionResponse
-	27, // 36: logcluster.v1.TransactionService.EndPreparedTransaction:output_type -> logcluster.v1.EndPreparedTransactionResponse
-	29, // 37: logcluster.v1.TransactionService.ListPreparedTransactions:output_type -> logcluster.v1.ListPreparedTransactionsResponse
-	31, // 38: logcluster.v1.TransactionService.WatchPreparedTransactions:output_type -> logcluster.v1.WatchPreparedTransactionsResponse
-	28, // [28:39] is the sub-list for method output_type
-	17, // [17:28] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	33, // 6: logcluster.v1.ListTransactionsResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	14, // 7: logcluster.v1.DescribeTransactionsResponse.transactions:type_name -> logcluster.v1.TransactionDescription
+	16, // 8: logcluster.v1.TransactionDescription.partitions:type_name -> logcluster.v1.TransactionPartition
+	32, // 9: logcluster.v1.TransactionDescription.error:type_name -> logcluster.v1.ErrorDetail
+	15, // 10: logcluster.v1.TransactionDescription.queues:type_name -> logcluster.v1.TransactionQueue
+	20, // 11: logcluster.v1.PrepareTransactionRequest.records:type_name -> logcluster.v1.PreparedRecords
+	21, // 12: logcluster.v1.PreparedRecords.batches:type_name -> logcluster.v1.PreparedBatch
+	25, // 13: logcluster.v1.DescribePreparedTransactionResponse.transaction:type_name -> logcluster.v1.PreparedTransaction
+	20, // 14: logcluster.v1.DescribePreparedTransactionResponse.records:type_name -> logcluster.v1.PreparedRecords
+	0,  // 15: logcluster.v1.PreparedTransaction.outcome:type_name -> logcluster.v1.TransactionOutcome
+	0,  // 16: logcluster.v1.EndPreparedTransactionRequest.outcome:type_name -> logcluster.v1.TransactionOutcome
+	25, // 17: logcluster.v1.ListPreparedTransactionsResponse.transactions:type_name -> logcluster.v1.PreparedTransaction
+	33, // 18: logcluster.v1.ListPreparedTransactionsResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	2,  // 19: logcluster.v1.TransactionService.FindTransactionCoordinators:input_type -> logcluster.v1.FindTransactionCoordinatorsRequest
+	5,  // 20: logcluster.v1.TransactionService.InitTransactions:input_type -> logcluster.v1.InitTransactionsRequest
+	7,  // 21: logcluster.v1.TransactionService.EndTransaction:input_type -> logcluster.v1.EndTransactionRequest
+	9,  // 22: logcluster.v1.TransactionService.ListTransactions:input_type -> logcluster.v1.ListTransactionsRequest
+	12, // 23: logcluster.v1.TransactionService.DescribeTransactions:input_type -> logcluster.v1.DescribeTransactionsRequest
+	17, // 24: logcluster.v1.TransactionService.AbortTransaction:input_type -> logcluster.v1.AbortTransactionRequest
+	19, // 25: logcluster.v1.TransactionService.PrepareTransaction:input_type -> logcluster.v1.PrepareTransactionRequest
+	23, // 26: logcluster.v1.TransactionService.DescribePreparedTransaction:input_type -> logcluster.v1.DescribePreparedTransactionRequest
+	26, // 27: logcluster.v1.TransactionService.EndPreparedTransaction:input_type -> logcluster.v1.EndPreparedTransactionRequest
+	28, // 28: logcluster.v1.TransactionService.ListPreparedTransactions:input_type -> logcluster.v1.ListPreparedTransactionsRequest
+	30, // 29: logcluster.v1.TransactionService.WatchPreparedTransactions:input_type -> logcluster.v1.WatchPreparedTransactionsRequest
+	3,  // 30: logcluster.v1.TransactionService.FindTransactionCoordinators:output_type -> logcluster.v1.FindTransactionCoordinatorsResponse
+	6,  // 31: logcluster.v1.TransactionService.InitTransactions:output_type -> logcluster.v1.InitTransactionsResponse
+	8,  // 32: logcluster.v1.TransactionService.EndTransaction:output_type -> logcluster.v1.EndTransactionResponse
+	10, // 33: logcluster.v1.TransactionService.ListTransactions:output_type -> logcluster.v1.ListTransactionsResponse
+	13, // 34: logcluster.v1.TransactionService.DescribeTransactions:output_type -> logcluster.v1.DescribeTransactionsResponse
+	18, // 35: logcluster.v1.TransactionService.AbortTransaction:output_type -> logcluster.v1.AbortTransactionResponse
+	22, // 36: logcluster.v1.TransactionService.PrepareTransaction:output_type -> logcluster.v1.PrepareTransactionResponse
+	24, // 37: logcluster.v1.TransactionService.DescribePreparedTransaction:output_type -> logcluster.v1.DescribePreparedTransactionResponse
+	27, // 38: logcluster.v1.TransactionService.EndPreparedTransaction:output_type -> logcluster.v1.EndPreparedTransactionResponse
+	29, // 39: logcluster.v1.TransactionService.ListPreparedTransactions:output_type -> logcluster.v1.ListPreparedTransactionsResponse
+	31, // 40: logcluster.v1.TransactionService.WatchPreparedTransactions:output_type -> logcluster.v1.WatchPreparedTransactionsResponse
+	30, // [30:41] is the sub-list for method output_type
+	19, // [19:30] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_transactions_proto_init() }

@@ -195,7 +195,7 @@ class ClusterSource:
 
     async def _abort_transactions(self, topics: set[str]) -> None:
         transactions = self._client.admin.transactions
-        for listed in await transactions.list(states=["ongoing"]):
+        for listed in await transactions.list(states=["ongoing"], allow_partial=True):
             with suppress(LogClusterError):  # it has ended, or the next pass finds it again
                 (facts,) = await transactions.describe(listed.transactional_id)
                 if any(topic in topics for topic, _ in facts.partitions):

@@ -7,7 +7,7 @@ shares the store with other kinds of coordinator and does not own it (see `store
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
@@ -19,6 +19,7 @@ from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.coordinators.machine import Coordinator, RecordCodec, Result
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -293,22 +294,37 @@ class CoordinatorRuntime:
 
     async def list_shards(
         self, list_shard: Callable[[Shard], Awaitable[Iterable[Item]]]
-    ) -> tuple[list[Item], list[int]]:
-        """What `list_shard` finds in the shards that are served here, and the shards that cannot answer yet.
+    ) -> tuple[list[Item], Coverage]:
+        """Return what `list_shard` finds in the shards that are served here, and which shards those are.
 
         Raises:
-            LogClusterError: as `list_shard`, but for NotCoordinator: then the shard has moved, and is listed there.
+            LogClusterError: as `list_shard`, except for NotCoordinator: a shard that has moved is not covered.
         Cancellation: atomic, if `list_shard` is.
         """
         found: list[Item] = []
-        loading: list[int] = []
+        listed: list[int] = []
         for shard in list(self._shards.values()):
-            if shard.state == "loading":
-                loading.append(shard.index)
-            elif shard.state == "active":
+            if shard.state == "active":
+                epoch = shard.epoch
                 with suppress(NotCoordinator):
-                    found.extend(await list_shard(shard))
-        return found, sorted(loading)
+                    items = await list_shard(shard)
+                    if shard.epoch == epoch:  # otherwise its entities have left memory during the listing
+                        found.extend(items)
+                        listed.append(shard.index)
+        return found, self.coverage(listed)
+
+    def coverage(self, listed: Collection[int]) -> Coverage:
+        """Describe a list of these shards. Others that this broker leads are loading, even if they have not begun."""
+        topic = self._image.topic_by_name(self._topic_name)
+        leaders = {} if topic is None else {index: one.leader_id for index, one in topic.partitions.items()}
+        others = sorted(leaders.keys() - set(listed))
+        return Coverage(
+            topic=self._topic_name,
+            partition_count=len(leaders),
+            listed=tuple(sorted(listed)),
+            loading=tuple(index for index in others if leaders[index] == self._broker_id),
+            offline=tuple(index for index in others if leaders[index] is None),
+        )
 
     async def run_sweeps(self, sweep_shard: Callable[[Shard], Awaitable[None]], *, interval: Interval) -> None:
         """Go through the shards that are served here from time to time, for ever; one that refuses is left for later.

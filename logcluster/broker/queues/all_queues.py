@@ -13,14 +13,15 @@ import grpc
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.coverage import check_complete
 from logcluster.model.errors import (
-    CoordinatorLoadInProgress,
     LeaderNotAvailable,
     LogClusterError,
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import Endpoint, TopicPartition
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.coverage import coverage_of
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.status import error_from_detail, error_from_rpc
 
@@ -71,7 +72,7 @@ class AllQueues:
         """Every group with queues.
 
         Raises:
-            CoordinatorLoadInProgress: some are not known yet; ask again.
+            CoordinatorLoadInProgress, CoordinatorNotAvailable: some are not known yet; ask again.
             LogClusterError: a broker has not answered.
         Cancellation: atomic.
         """
@@ -79,9 +80,10 @@ class AllQueues:
         active: set[str] = set()
         if self._image().feature_level < QUEUES_LEVEL:
             return {}
-        for answer in await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(), timeout_ms):
-            if answer.loading_partitions:
-                raise CoordinatorLoadInProgress("some brokers are still loading their queue state")
+        answers = await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(), timeout_ms)
+        # Kafka's protocol cannot ask for a partial list, and one offline partition must not fail every group.
+        check_complete([coverage_of(answer) for answer in answers], what="queues", allow_partial=True)
+        for answer in answers:
             for queue in answer.queues:
                 found.setdefault(queue.group, set()).add(queue.topic)
             active.update(answer.groups_with_workers)

@@ -42,6 +42,7 @@ from logcluster.core.coordinators.groups.requests import (
     HeartbeatResult,
 )
 from logcluster.model.caller import Caller
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
@@ -106,8 +107,8 @@ class GroupHost(Protocol):
         """Forget offsets."""
         ...
 
-    async def list_groups(self) -> tuple[list[GroupListing], list[int]]:
-        """Groups here, and shards that cannot answer yet."""
+    async def list_groups(self) -> tuple[list[GroupListing], Coverage]:
+        """Groups here, and the shards that they cover."""
         ...
 
     async def describe(self, group: str, *, timeout_ms: int) -> GroupDescription:
@@ -302,11 +303,11 @@ class GroupRequests:
                 result = await self._host.delete_offsets(replace(request, partitions=allowed), timeout_ms=timeout_ms)
         return self._results(caller, _merged(refusals, result.errors))
 
-    async def list_groups(self, caller: Caller) -> tuple[list[GroupListing], list[int]]:
-        """Groups here that the caller may see, and shards that cannot answer yet. Cancellation: atomic."""
+    async def list_groups(self, caller: Caller) -> tuple[list[GroupListing], Coverage]:
+        """Groups here that the caller may see, and the shards that they cover. Cancellation: atomic."""
         self._access.check(caller, Operation.CONNECT)
-        listings, loading = await self._host.list_groups()
-        return [listing for listing in listings if may_see_group(self._access, caller, listing.group)], loading
+        listings, coverage = await self._host.list_groups()
+        return [listing for listing in listings if may_see_group(self._access, caller, listing.group)], coverage
 
     async def describe(self, caller: Caller, group: str, *, timeout_ms: int) -> GroupDescription:
         """Describe a group and its offsets, without the topics that the caller may not describe.

@@ -28,6 +28,7 @@ from logcluster.broker.requests.visibility import (
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.ended_records import Decision
 from logcluster.model.caller import Caller
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import (
@@ -56,10 +57,10 @@ class Acquisition(NamedTuple):
 
 
 class QueueList(NamedTuple):
-    """The queues whose state this broker stores, the shards still loading, and the groups with workers here."""
+    """The queues whose state this broker stores, the shards that they cover, and the groups with workers here."""
 
     queues: list[QueueListing]
-    loading: list[int]
+    coverage: Coverage
     groups_with_workers: list[str]
     hidden_partition_count: int = 0
     """Of the group that was asked for: partitions left out because the caller may not describe their topics."""
@@ -196,7 +197,7 @@ class QueueRequests:
         """The queues and groups that the caller may describe. Cancellation: atomic."""
         access = self._access
         access.check(caller, Operation.CONNECT)
-        listings, loading = await self._kept.list_queues()
+        listings, coverage = await self._kept.list_queues()
         return QueueList(
             [
                 listing
@@ -204,7 +205,7 @@ class QueueRequests:
                 if may_see_group(access, caller, listing.group)
                 and access.may(caller, Operation.DESCRIBE_TOPIC, listing.topic)
             ],
-            loading,
+            coverage,
             [
                 group.group
                 for group in self._queues.all_awake()
@@ -217,7 +218,7 @@ class QueueRequests:
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
         for topic in topics:
             self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
-        listings, loading = await self._kept.list_queues()
+        listings, coverage = await self._kept.list_queues()
         wanted = frozenset(topics)
         shown: list[QueueListing] = []
         hidden_count = 0
@@ -228,7 +229,7 @@ class QueueRequests:
                 else:
                     hidden_count += len(listing.partitions)
         awake = self._queues.awake(group)
-        return QueueList(shown, loading, [group] if awake is not None and awake.sessions.by_id else [], hidden_count)
+        return QueueList(shown, coverage, [group] if awake is not None and awake.sessions.by_id else [], hidden_count)
 
     def stalls(self, caller: Caller) -> list[QueueStall]:
         """The lasting stalls of the queues that the caller may describe."""

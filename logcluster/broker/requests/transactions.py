@@ -26,6 +26,7 @@ from logcluster.core.coordinators.transactions.requests import (
 )
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.caller import Caller
+from logcluster.model.coverage import Coverage
 from logcluster.model.denials import DENIAL_TYPES, grant_hint, lacks
 from logcluster.model.errors import (
     InvalidRequest,
@@ -80,8 +81,8 @@ class TransactionHost(Protocol):
         """Commit or abort; perhaps the next one continues it, or has the same epoch."""
         ...
 
-    async def list_transactions(self, states: Sequence[str] = ()) -> tuple[list[TransactionListing], list[int]]:
-        """Ids here in one of these states, and shards that cannot answer yet."""
+    async def list_transactions(self, states: Sequence[str] = ()) -> tuple[list[TransactionListing], Coverage]:
+        """Ids here in one of these states, and the shards that they cover."""
         ...
 
     async def describe(self, transactional_id: str, *, timeout_ms: int) -> TransactionDescription:
@@ -114,8 +115,8 @@ class PreparedHost(Protocol):
         """Decide without appending anything."""
         ...
 
-    def list_undecided(self) -> tuple[list[tuple[str, PreparedValue]], list[int]]:
-        """Undecided ones here, and shards that cannot answer yet."""
+    def list_undecided(self) -> tuple[list[tuple[str, PreparedValue]], Coverage]:
+        """Undecided ones here, and the shards that they cover."""
         ...
 
     def next_question_ms(self, value: PreparedValue) -> int | None:
@@ -223,8 +224,8 @@ class TransactionRequests:
 
     async def list_transactions(
         self, caller: Caller, states: Sequence[str] | None
-    ) -> tuple[list[TransactionListing], list[int]]:
-        """The ids that the caller may describe, and the shards that are still loading. Cancellation: atomic.
+    ) -> tuple[list[TransactionListing], Coverage]:
+        """The ids that the caller may describe, and the shards that they cover. Cancellation: atomic.
 
         Args:
             states: only ids in one of these; None: in any.
@@ -234,10 +235,10 @@ class TransactionRequests:
             if state not in STATES:
                 raise InvalidRequest(f"unknown transaction state {state!r}; valid states are {', '.join(STATES)}")
         if states is not None and not states:
-            return [], []
-        listings, loading = await self._host.list_transactions(states or [])
+            return [], Coverage()
+        listings, coverage = await self._host.list_transactions(states or [])
         may, operation = self._access.may, Operation.DESCRIBE_TRANSACTIONAL_ID
-        return [listing for listing in listings if may(caller, operation, listing.transactional_id)], loading
+        return [listing for listing in listings if may(caller, operation, listing.transactional_id)], coverage
 
     async def describe(
         self, caller: Caller, transactional_id: str, *, refuses_if_hidden: bool = False, timeout_ms: int
@@ -360,12 +361,12 @@ class PreparedRequests:
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, token)
         await self._host.end(token, _required(outcome), timeout_ms=timeout_ms)
 
-    def list_undecided(self, caller: Caller) -> tuple[list[PreparedTransaction], list[int]]:
-        """The undecided ones that the caller may describe, and the shards that are still loading."""
+    def list_undecided(self, caller: Caller) -> tuple[list[PreparedTransaction], Coverage]:
+        """The undecided ones that the caller may describe, and the shards that they cover."""
         self._access.check(caller, Operation.CONNECT)
-        found, loading = self._host.list_undecided()
+        found, coverage = self._host.list_undecided()
         may, operation = self._access.may, Operation.DESCRIBE_TRANSACTIONAL_ID
-        return [self._shown(token, value) for token, value in found if may(caller, operation, token)], loading
+        return [self._shown(token, value) for token, value in found if may(caller, operation, token)], coverage
 
     async def watch(self, caller: Caller, name: str) -> AsyncIterator[str]:
         """Yield the tokens of a name that the caller should decide, for as long as it has the right to the name."""

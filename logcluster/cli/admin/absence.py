@@ -9,7 +9,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from shlex import quote
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
 
 from logcluster.cli.output import note
 from logcluster.model.errors import GroupIdNotFound, LogClusterError, QueueNotFound
@@ -18,6 +20,9 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
 
 
+AllowPartialOption = Annotated[
+    bool, typer.Option("--allow-partial", help="Omit entries whose coordinator is offline, instead of failing.")
+]
 _TIMEOUT_MS: Final = 3_000
 _ON_A_STANDBY: Final = "this cluster is a standby, whose queues and schedules appear with `logcluster standby promote`"
 

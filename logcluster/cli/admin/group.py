@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.absence import naming_other_kind, note_hidden
+from logcluster.cli.admin.absence import AllowPartialOption, naming_other_kind, note_hidden
 from logcluster.cli.admin.group_reset import check_reset_offset, plain_offset, reset_point, reset_topics
 from logcluster.cli.admin.group_text import (
     CHANGE_COLUMNS,
@@ -93,13 +93,16 @@ async def ls(
     states: Annotated[
         list[GroupStateChoice] | None, typer.Option("--state", help="List only groups in this state. Can be repeated.")
     ] = None,
+    allow_partial: AllowPartialOption = False,
 ) -> None:
     """List the consumer groups.
 
     Includes the groups of Kafka clients; KIND shows the group protocol.
     """
     async with client_within(settings) as client:
-        found = await client.admin.groups.list(states=[state.value for state in states or ()])
+        found = await client.admin.groups.list(
+            states=[state.value for state in states or ()], allow_partial=allow_partial
+        )
         if not found:
             await note_hidden(client, "groups")
     print_rows(settings, [listing_row(listing) for listing in found], GROUP_COLUMNS)

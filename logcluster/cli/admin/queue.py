@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from logcluster.cli.admin.absence import naming_other_kind, note_hidden, note_standby
+from logcluster.cli.admin.absence import AllowPartialOption, naming_other_kind, note_hidden, note_standby
 from logcluster.cli.admin.group import YesOption, interval
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
@@ -66,10 +66,10 @@ OffsetsArgument = Annotated[
 
 
 @command(queues, "ls", example="logcluster queue ls\nlogcluster queue ls -o json")
-async def ls(settings: Settings) -> None:
+async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> None:
     """List the queues by group and topic."""
     async with client_within(settings) as client:
-        found = await client.admin.queues.list()
+        found = await client.admin.queues.list(allow_partial=allow_partial)
         if not found:
             await note_hidden(client, "queues")
             await note_standby(client)

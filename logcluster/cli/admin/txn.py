@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.absence import note_hidden
+from logcluster.cli.admin.absence import AllowPartialOption, note_hidden
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within
@@ -57,6 +57,7 @@ async def ls(
         typer.Option("--state", help="List only transactional ids in this state. Can be repeated."),
     ] = None,
     prepared: Annotated[bool, typer.Option("--prepared", help="List undecided prepared transactions instead.")] = False,
+    allow_partial: AllowPartialOption = False,
 ) -> None:
     """List transactional ids and their states.
 
@@ -67,12 +68,14 @@ async def ls(
         if states:
             raise typer.BadParameter("--state and --prepared cannot be combined")
         async with client_within(settings) as client:
-            undecided = await client.admin.transactions.prepared()
+            undecided = await client.admin.transactions.prepared(allow_partial=allow_partial)
         rows = [prepared_json(facts) if settings.is_json else prepared_text(facts) for facts in undecided]
         print_rows(settings, rows, PREPARED_COLUMNS)
         return
     async with client_within(settings) as client:
-        found = await client.admin.transactions.list(states=[state.value for state in states or ()])
+        found = await client.admin.transactions.list(
+            states=[state.value for state in states or ()], allow_partial=allow_partial
+        )
         if not found:
             await note_hidden(client, "transactional ids")
     rows = [listing_json(listing) for listing in found]
@@ -165,7 +168,7 @@ async def _state_of(client: Client, transactional_id: str) -> TransactionFacts |
     try:
         return (await client.admin.transactions.describe(transactional_id))[0]
     except (TopicAuthorizationFailed, GroupAuthorizationFailed):
-        for listing in await client.admin.transactions.list():
+        for listing in await client.admin.transactions.list(allow_partial=True):
             if listing.transactional_id == transactional_id:
                 return listing
         raise

@@ -171,8 +171,10 @@ async def _transactions(client: Client) -> object:
 
     states = [state for state in STATES if state != "empty"]
     return {
-        "open": [listing_json(listing) for listing in await client.admin.transactions.list(states=states)],
-        "prepared": [prepared_json(facts) for facts in await client.admin.transactions.prepared()],
+        "open": [
+            listing_json(listing) for listing in await client.admin.transactions.list(states=states, allow_partial=True)
+        ],
+        "prepared": [prepared_json(facts) for facts in await client.admin.transactions.prepared(allow_partial=True)],
     }
 
 
@@ -190,7 +192,7 @@ async def _queues(client: Client) -> object:
     now_ms = SystemClock().now_ms()
     found: list[Any] = []
     failures = 0
-    for group in dict.fromkeys(queue.group for queue in await client.admin.queues.list()):
+    for group in dict.fromkeys(queue.group for queue in await client.admin.queues.list(allow_partial=True)):
         if failures >= GROUP_FAILURES_MAX:
             found.append({"group": group, "error": "skipped because requests for other groups failed"})
             continue
@@ -206,7 +208,7 @@ async def _queues(client: Client) -> object:
 async def _groups(client: Client) -> object:
     from logcluster.cli.admin.group_text import group_json
 
-    listed = await client.admin.groups.list()
+    listed = await client.admin.groups.list(allow_partial=True)
     found: list[Any] = []
     failures = 0
     for listing in listed:

@@ -56,15 +56,17 @@ class GroupAdmin:
 
     # Groups.
 
-    async def list(self, *, states: Sequence[str] = ()) -> builtins.list[GroupListing]:
-        """Return the groups, sorted by name. A group whose coordinator is changing may be missing.
+    async def list(self, *, states: Sequence[str] = (), allow_partial: bool = False) -> builtins.list[GroupListing]:
+        """Return the groups, sorted by name.
 
         Args:
             states: Return only groups in these states: `"empty"`, `"assigning"`, `"reconciling"` or `"stable"`.
                 Defaults to all states.
+            allow_partial: Omit groups whose coordinator is offline, instead of failing.
 
         Raises:
             InvalidRequest: A state is unknown.
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         unknown = [state for state in states if state not in STATES]
@@ -75,6 +77,7 @@ class GroupAdmin:
             lambda stubs: stubs.groups.ListGroups,
             groups_pb2.ListGroupsRequest(states=states),
             what="groups",
+            allow_partial=allow_partial,
         )
         found: dict[str, GroupListing] = {}
         for broker_id, answer in answers:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from logcluster.client.connections import Stubs, call
 from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.retry import retry
-from logcluster.model.errors import CoordinatorLoadInProgress
+from logcluster.model.coverage import check_complete
+from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError
 from logcluster.runtime.fan_out import fan_out
+from logcluster.wire.coverage import coverage_of
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
 _ATTEMPT_MS: Final = 5_000
@@ -21,13 +23,13 @@ async def ask_every_broker(
     method: Callable[[Stubs], Callable[..., Awaitable[Any]]],
     request: object,
     *,
-    check: Callable[[int, Any], None] = lambda broker_id, answer: None,
+    check: Callable[[Sequence[Any]], None] = lambda answers: None,
 ) -> list[tuple[int, Any]]:
     """Ask every active broker; returns their answers by broker id.
 
     Args:
         method: of the brokers' stubs; may be called several times.
-        check: raises when an answer is not good enough yet.
+        check: raises if the responses are incomplete.
 
     Raises:
         LogClusterError: some broker refused, or did not answer within the client's request timeout.
@@ -43,12 +45,19 @@ async def ask_every_broker(
 
         async def ask(broker_id: int) -> tuple[int, Any]:
             stubs = context.connections.stubs(broker_id)
-            answer = await call(method(stubs), request, timeout_ms=min(left_ms, _ATTEMPT_MS))
-            check(broker_id, answer)
-            return broker_id, answer
+            return broker_id, await call(method(stubs), request, timeout_ms=min(left_ms, _ATTEMPT_MS))
 
         active = [broker.broker_id for broker in metadata.brokers if broker.is_active]
-        return await fan_out(ask, active, limit=len(active))
+        answers = await fan_out(ask, active, limit=len(active))
+        check([answer for _, answer in answers])
+        return answers
+
+    # Stop early for a missing coordinator, so that the caller gets this reason and not a timeout.
+    patience_ends_ms = context.clock.monotonic_ms() + context.options.request_timeout_ms // 2
+
+    def is_worth_it(error: LogClusterError) -> bool:
+        is_late = context.clock.monotonic_ms() >= patience_ends_ms
+        return error.retriable and not (is_late and isinstance(error, CoordinatorNotAvailable))
 
     return await retry(
         attempt,
@@ -56,25 +65,27 @@ async def ask_every_broker(
         generator=context.generator,
         policy=context.policy,
         timeout_ms=context.options.request_timeout_ms,
+        is_worth_it=is_worth_it,
     )
 
 
 async def ask_every_coordinator(
-    context: Context, method: Callable[[Stubs], Callable[..., Awaitable[Any]]], request: object, *, what: str
+    context: Context,
+    method: Callable[[Stubs], Callable[..., Awaitable[Any]]],
+    request: object,
+    *,
+    what: str,
+    allow_partial: bool,
 ) -> list[tuple[int, Any]]:
-    """As `ask_every_broker`. What moves at this moment may be in no answer, or in two.
+    """As `ask_every_broker`, until the responses cover all shards. A shard that moves may be in two of them.
 
     Args:
-        method: its answers have `loading_partitions`.
+        method: its responses have the fields of `coverage_of`.
         what: is listed, for errors.
+        allow_partial: whether offline shards may be missing.
     """
 
-    def check(broker_id: int, answer: Any) -> None:
-        if answer.loading_partitions:
-            raise CoordinatorLoadInProgress(
-                f"broker {broker_id} has just taken over {len(answer.loading_partitions)} partitions and is still "
-                f"loading their {what}",
-                broker_id=broker_id,
-            )
+    def check(answers: Sequence[Any]) -> None:
+        check_complete([coverage_of(answer) for answer in answers], what=what, allow_partial=allow_partial)
 
     return await ask_every_broker(context, method, request, check=check)

@@ -58,18 +58,24 @@ class QueueAdmin:
     def __init__(self, context: Context) -> None:
         self._context = context
 
-    async def list(self) -> builtins.list[QueueListing]:
-        """Return all queues, sorted by group and topic. A partition whose state is moving may be missing.
+    async def list(self, *, allow_partial: bool = False) -> builtins.list[QueueListing]:
+        """Return all queues, sorted by group and topic.
+
+        Args:
+            allow_partial: Omit partitions whose coordinator is offline, instead of failing.
 
         Raises:
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return (await self._list(pb.ListQueuesRequest()))[0]
+        return (await self._list(pb.ListQueuesRequest(), allow_partial=allow_partial))[0]
 
-    async def _list(self, request: pb.ListQueuesRequest) -> tuple[builtins.list[QueueListing], int]:
+    async def _list(
+        self, request: pb.ListQueuesRequest, *, allow_partial: bool
+    ) -> tuple[builtins.list[QueueListing], int]:
         """The queues, and how many partitions of the requested group are hidden from the caller."""
         answers = await ask_every_coordinator(
-            self._context, lambda stubs: stubs.queues.ListQueues, request, what="queues"
+            self._context, lambda stubs: stubs.queues.ListQueues, request, what="queues", allow_partial=allow_partial
         )
         found: dict[tuple[str, str], set[int]] = {}
         for _, answer in answers:
@@ -103,6 +109,8 @@ class QueueAdmin:
 
     async def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
+
+        Partitions whose coordinator is offline are omitted.
 
         Args:
             group: The group name.
@@ -357,22 +365,29 @@ class QueueAdmin:
         Cancellation:
             The progress of some partitions may have been deleted.
         """
-        await self._of(group, topics)
+        await self._of(group, topics, allow_partial=False)
         await ask_every_broker(
             self._context, lambda stubs: stubs.queues.DeleteQueue, pb.DeleteQueueRequest(group=group, topics=topics)
         )
 
-    async def _of(self, group: str, topics: Collection[str]) -> tuple[builtins.list[QueueListing], int]:
+    async def _of(
+        self, group: str, topics: Collection[str], *, allow_partial: bool = True
+    ) -> tuple[builtins.list[QueueListing], int]:
         """The group's queues, at least one, and the number of its partitions that are hidden from the caller.
 
         Args:
             topics: none: of all.
+            allow_partial: whether some queues suffice while a coordinator is offline.
         """
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError(f"pass each topic name as a separate string argument, not {topics!r}")
-        listed, hidden_count = await self._list(pb.ListQueuesRequest(group=group, topics=topics))
+        listed, hidden_count = await self._list(
+            pb.ListQueuesRequest(group=group, topics=topics), allow_partial=allow_partial
+        )
         # Brokers before 0.3.0 list the queues of all groups.
         found = [queue for queue in listed if queue.group == group and (not topics or queue.topic in topics)]
+        if not found and allow_partial:  # only a complete list shows that there is none
+            return await self._of(group, topics, allow_partial=False)
         if not found and hidden_count:
             raise TopicAuthorizationFailed(
                 f"group {group!r} uses only topics that you are not authorized to describe", group=group

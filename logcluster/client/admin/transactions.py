@@ -96,15 +96,19 @@ class TransactionAdmin:
         self._context = context
         self._coordinators = TransactionCoordinators(context)
 
-    async def list(self, *, states: Sequence[str] = ()) -> builtins.list[TransactionListing]:
-        """Return the transactional ids in sorted order. An id whose coordinator is changing may be missing.
+    async def list(
+        self, *, states: Sequence[str] = (), allow_partial: bool = False
+    ) -> builtins.list[TransactionListing]:
+        """Return the transactional ids in sorted order.
 
         Args:
             states: Return only ids in these states: `"empty"`, `"ongoing"`, `"committing"` or `"aborting"`. Defaults to
                 all states.
+            allow_partial: Omit ids whose coordinator is offline, instead of failing.
 
         Raises:
             InvalidRequest: A state is unknown.
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         unknown = [state for state in states if state not in STATES]
@@ -115,6 +119,7 @@ class TransactionAdmin:
             lambda stubs: stubs.transactions.ListTransactions,
             pb.ListTransactionsRequest(states=states),
             what="transactional ids",
+            allow_partial=allow_partial,
         )
         found = {
             item.transactional_id: TransactionListing(
@@ -131,12 +136,14 @@ class TransactionAdmin:
         }
         return [found[name] for name in sorted(found)]
 
-    async def prepared(self) -> builtins.list[PreparedFacts]:
+    async def prepared(self, *, allow_partial: bool = False) -> builtins.list[PreparedFacts]:
         """Return the undecided prepared transactions, oldest first. Decide them with `Client.resume`.
 
-        A transaction whose coordinator is changing may be missing.
+        Args:
+            allow_partial: Omit transactions whose coordinator is offline, instead of failing.
 
         Raises:
+            CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         answers = await ask_every_coordinator(
@@ -144,6 +151,7 @@ class TransactionAdmin:
             lambda stubs: stubs.transactions.ListPreparedTransactions,
             pb.ListPreparedTransactionsRequest(),
             what="prepared transactions",
+            allow_partial=allow_partial,
         )
         found = {item.token: prepared_facts(item) for _, answer in answers for item in answer.transactions}
         return sorted(found.values(), key=lambda facts: (facts.prepared_ms, facts.token))

@@ -65,8 +65,8 @@ class Brokers:
         """Partitions of every queue, by group and topic, as all brokers together say it."""
         found: dict[tuple[str, str], list[int]] = {}
         for node in self.running():
-            queues, loading = await node.components.require(Queues).local_states.list_queues()
-            assert loading == []
+            queues, coverage = await node.components.require(Queues).local_states.list_queues()
+            assert not coverage.loading
             for queue in queues:
                 assert queue.topic_id == self.topic_id
                 found.setdefault((queue.group, queue.topic), []).extend(queue.partitions)

@@ -568,7 +568,7 @@ def test_what_is_decided_while_a_leadership_begins_is_not_taken_for_undecided() 
         await scene.sleep(1_000)  # until the store has it
         questions.on_state(shard.partition.topic_partition, "active")
         runtime.store.read = read_slowly  # type: ignore[method-assign]
-        while questions.loading:
+        while questions.coverage.loading:
             await scene.sleep(10)
         assert not questions.undecided
 

@@ -31,6 +31,7 @@ from logcluster.core.coordinators.groups.requests import (
     HeartbeatResult,
 )
 from logcluster.model.caller import NOBODY
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     GroupIdNotFound,
@@ -100,9 +101,11 @@ class Host:
     async def delete_offsets(self, request: DeleteOffsets, *, timeout_ms: int) -> CommitResult:
         return self._answer(request.group, request, timeout_ms)
 
-    async def list_groups(self) -> tuple[list[GroupListing], list[int]]:
+    async def list_groups(self) -> tuple[list[GroupListing], Coverage]:
         states: tuple[Any, ...] = ("empty", "assigning", "reconciling", "stable")
-        return [GroupListing(group=f"g-{name}", state=name, member_count=1, group_epoch=2) for name in states], [3, 5]
+        return [
+            GroupListing(group=f"g-{name}", state=name, member_count=1, group_epoch=2) for name in states
+        ], Coverage(loading=(3, 5))
 
     async def describe(self, group: str, *, timeout_ms: int) -> GroupDescription:
         return self._answer(group, group, timeout_ms)

@@ -34,10 +34,10 @@ class Admin:
         names = ["orders", "payments", *(["__groups"] if include_internal else [])]
         return {name: SimpleNamespace(partitions=[1, 2]) for name in names}
 
-    async def list(self) -> list[Any]:
+    async def list(self, *, allow_partial: bool) -> list[Any]:
         return [SimpleNamespace(group="billing", state="stable")]
 
-    async def list_queues(self) -> list[Any]:
+    async def list_queues(self, *, allow_partial: bool) -> list[Any]:
         return [SimpleNamespace(group="workers", topic=topic) for topic in ("jobs", "orders")]
 
     async def list_brokers(self) -> list[Any]:

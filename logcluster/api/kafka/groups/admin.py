@@ -66,8 +66,8 @@ class GroupAdminRequests:
         response = LIST_GROUPS.response
         states = {state.lower() for state in request.states_filter or ()}
         types = {group_type.lower() for group_type in request.types_filter or ()}
-        listings, loading = await self._groups.list_groups(caller)
-        is_loading = bool(loading)
+        listings, coverage = await self._groups.list_groups(caller)
+        is_loading = bool(coverage.loading)
         groups = [
             response.ListedGroup(
                 group_id=listing.group,

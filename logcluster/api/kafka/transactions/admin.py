@@ -55,8 +55,8 @@ class TransactionAdminRequests:
         response = LIST_TRANSACTIONS.response
         wanted, producer_ids = set(request.state_filters), set(request.producer_id_filters)
         states = [state for state, name in STATES.items() if name in wanted]
-        listings, loading = await self._transactions.list_transactions(caller, states if wanted else None)
-        if loading:
+        listings, coverage = await self._transactions.list_transactions(caller, states if wanted else None)
+        if coverage.loading:
             return response(error_code=CoordinatorLoadInProgress.code)
         return response(
             unknown_state_filters=sorted(wanted - KAFKA_STATES),

@@ -44,6 +44,7 @@ from logcluster.core.coordinators.groups.requests import (
     Topics,
 )
 from logcluster.core.coordinators.machine import Result
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import LogClusterError, UnknownMemberId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
@@ -280,14 +281,14 @@ class LocalGroupHost(Listener):
             is_linearizable=True,
         )
 
-    async def list_groups(self) -> tuple[list[GroupListing], list[int]]:
-        """Groups that this broker coordinates, by name, and shards that cannot answer yet.
+    async def list_groups(self) -> tuple[list[GroupListing], Coverage]:
+        """Groups that this broker coordinates, by name, and the shards that they cover.
 
         Raises:
             LogClusterError: a shard could not be read.
         """
-        listings, loading = await self._runtime.list_shards(self._list_shard)
-        return sorted(listings, key=lambda listing: listing.group), loading
+        listings, coverage = await self._runtime.list_shards(self._list_shard)
+        return sorted(listings, key=lambda listing: listing.group), coverage
 
     async def _list_shard(self, shard: Shard) -> list[GroupListing]:
         found: list[GroupListing] = []

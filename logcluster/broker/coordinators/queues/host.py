@@ -14,6 +14,7 @@ from logcluster.core.coordinators.queues.parts import Part
 from logcluster.core.coordinators.queues.queue_state import QueueState, name_of, partition_prefix, queue_of
 from logcluster.core.coordinators.queues.records import QueueRecord
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import CoordinatorLoadInProgress, NotCoordinator
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
@@ -132,13 +133,13 @@ class LocalQueueStates:
 
     # -- people --------------------------------------------------------------------------------------------------------
 
-    async def list_queues(self) -> tuple[list[QueueListing], list[int]]:
-        """Queues of which something is kept here, by group and topic, and shards that cannot answer yet.
+    async def list_queues(self) -> tuple[list[QueueListing], Coverage]:
+        """Queues of which something is kept here, by group and topic, and the shards that they cover.
 
         Raises:
             LogClusterError: a shard could not be read.
         """
-        names, loading = await self._runtime.list_shards(self._names)
+        names, coverage = await self._runtime.list_shards(self._names)
         found: dict[tuple[str, TopicId], list[int]] = {}
         for group, topic_id, index in map(queue_of, names):
             found.setdefault((group, topic_id), []).append(index)
@@ -148,7 +149,7 @@ class LocalQueueStates:
             for (group, topic_id), partitions in found.items()
             if topic_id in topics  # the others go with the next sweep
         ]
-        return sorted(listings), loading
+        return sorted(listings), coverage
 
     async def delete(self, group: str, topic_ids: Collection[TopicId] | None, *, timeout_ms: int) -> int:
         """Forget what is kept here of a group's queues; returns in how many partitions there was something.
@@ -162,8 +163,8 @@ class LocalQueueStates:
             LogClusterError: as `CoordinatorRuntime.submit`.
         Cancellation: some may be forgotten.
         """
-        names, loading = await self._runtime.list_shards(self._names)
-        if loading:
+        names, coverage = await self._runtime.list_shards(self._names)
+        if coverage.loading:
             raise CoordinatorLoadInProgress("the coordinator is still loading its latest state")
         queues = [queue for queue in map(queue_of, names) if queue.group == group]
         deadline_ms = self._clock.monotonic_ms() + timeout_ms

@@ -19,6 +19,7 @@ from logcluster.broker.coordinators.shard import Shard
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.prepared import PreparedTransactions, next_question_ms
 from logcluster.core.coordinators.transactions.records import PreparedRecord, PreparedValue
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.probes import probe
@@ -96,9 +97,10 @@ class CheckBacks(Listener):
         return {token: item.value for token, item in self._undecided.items()}
 
     @property
-    def loading(self) -> list[int]:
-        """Shards of which not everything is known yet."""
-        return sorted({*self._changed, *(shard.index for shard in self._runtime.shards if shard.state == "loading")})
+    def coverage(self) -> Coverage:
+        """The shards whose undecided transactions are all known."""
+        active = {shard.index for shard in self._runtime.shards if shard.state == "active"}
+        return self._runtime.coverage(active.difference(self._changed))
 
     # -- clients ---------------------------------------------------------------------------------------------------
 

@@ -35,6 +35,7 @@ from logcluster.core.coordinators.transactions.requests import (
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.core.metadata.feature_levels import TRANSACTIONS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     ConcurrentTransactions,
     CoordinatorNotAvailable,
@@ -310,8 +311,8 @@ class LocalTransactionHost(Listener):
             queues=tuple(pending.queues),
         )
 
-    async def list_transactions(self, states: Sequence[str] = ()) -> tuple[list[TransactionListing], list[int]]:
-        """Ids that this broker coordinates, by name, and shards that cannot answer yet.
+    async def list_transactions(self, states: Sequence[str] = ()) -> tuple[list[TransactionListing], Coverage]:
+        """Ids that this broker coordinates, by name, and the shards that they cover.
 
         Args:
             states: only ids in one of these; none: in any. Without "empty" it takes little, however many ids there are.
@@ -320,8 +321,8 @@ class LocalTransactionHost(Listener):
             LogClusterError: a shard could not be read.
         """
         list_shard = partial(self._list_shard, with_empty=not states or "empty" in states)
-        listings, loading = await self._runtime.list_shards(list_shard)
-        return sorted(found for found in listings if not states or found.state in states), loading
+        listings, coverage = await self._runtime.list_shards(list_shard)
+        return sorted(found for found in listings if not states or found.state in states), coverage
 
     async def _list_shard(self, shard: Shard, *, with_empty: bool) -> list[TransactionListing]:
         found: list[TransactionListing] = []

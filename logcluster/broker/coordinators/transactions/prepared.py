@@ -18,6 +18,7 @@ from logcluster.core.coordinators.transactions.records import PreparedValue, Tra
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import check_writable
+from logcluster.model.coverage import Coverage
 from logcluster.model.transactions import Outcome
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
@@ -96,10 +97,10 @@ class LocalPreparedHost:
             token, lambda entity, *now: decide(entity, outcome, *now), timeout_ms=timeout_ms, is_linearizable=True
         )
 
-    def list_undecided(self) -> tuple[list[tuple[str, PreparedValue]], list[int]]:
-        """Undecided ones that this broker coordinates, the oldest first, and shards that cannot answer yet."""
+    def list_undecided(self) -> tuple[list[tuple[str, PreparedValue]], Coverage]:
+        """Undecided ones that this broker coordinates, the oldest first, and the shards that they cover."""
         found = sorted(self.check_backs.undecided.items(), key=lambda item: (item[1].prepared_ms, item[0]))
-        return found, self.check_backs.loading
+        return found, self.check_backs.coverage
 
     def waiting_sizes(self) -> Iterator[tuple[str, int]]:
         """Topic and size of the undecided records here; for storage quotas."""

@@ -11,6 +11,7 @@ from support.core.classic_bench import ClassicBench
 from logcluster.api.group_service import GroupServicer
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
+from logcluster.model.coverage import Coverage
 from logcluster.model.ids import TopicIdPartition
 
 
@@ -77,7 +78,7 @@ class Groups:
 
     async def list_groups(self) -> Any:
         listings = [bench.coordinator.listing(bench.group) for bench in self._benches.values()]
-        return [listing for listing in listings if listing is not None], self.loading
+        return [listing for listing in listings if listing is not None], Coverage(loading=tuple(self.loading))
 
     async def describe(self, group: str, *, timeout_ms: int) -> Any:
         return self._decide(group, "describe", self._times(group)[0])

@@ -20,6 +20,7 @@ from logcluster.broker.requests.producers import ProducerRequests
 from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import TransactionDescription, TransactionListing
+from logcluster.model.coverage import Coverage
 from logcluster.model.errors import CoordinatorLoadInProgress, TransactionalIdNotFound, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId, TopicIdPartition
 
@@ -36,8 +37,8 @@ class Host:
     def __init__(self) -> None:
         self.loading: list[int] = []
 
-    async def list_transactions(self, states: list[str]) -> tuple[list[TransactionListing], list[int]]:
-        return [one for one in LISTINGS if not states or one.state in states], self.loading
+    async def list_transactions(self, states: list[str]) -> tuple[list[TransactionListing], Coverage]:
+        return [one for one in LISTINGS if not states or one.state in states], Coverage(loading=tuple(self.loading))
 
     async def describe(self, name: str, *, timeout_ms: int) -> TransactionDescription:
         for listing in LISTINGS:

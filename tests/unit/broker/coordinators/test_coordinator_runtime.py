@@ -117,18 +117,37 @@ async def test_what_is_served_here_is_listed_and_what_loads_is_named() -> None:
                 raise NotCoordinator
             return [shard.index]
 
-        assert await broker.runtime.list_shards(index_of) == ([], [])
+        async def listed() -> tuple[list[int], list[int]]:
+            found, coverage = await broker.runtime.list_shards(index_of)
+            assert list(coverage.listed) == found
+            return found, list(coverage.loading)
+
+        assert await listed() == ([], [0, 1]), "the metadata names this broker as their leader"
         broker.lead(0)
         await broker.pass_time()
         broker.disk.hold()
         broker.lead(1)
         await broker.pass_time()
-        assert await broker.runtime.list_shards(index_of) == ([0], [1])
+        assert await listed() == ([0], [1])
         broker.disk.release()
         await broker.pass_time()
-        assert await broker.runtime.list_shards(index_of) == ([0, 1], [])
+        assert await listed() == ([0, 1], [])
         moved.add(0)
-        assert await broker.runtime.list_shards(index_of) == ([1], [])
+        assert await listed() == ([1], [0])
+
+
+@in_virtual_time
+async def test_a_shard_whose_leadership_changes_during_its_listing_is_not_covered() -> None:
+    async with running() as broker:
+        roles = broker.lead(0)
+        await broker.pass_time()
+
+        async def interrupted(shard: Shard) -> list[int]:
+            roles.lead(2)
+            return [shard.index]
+
+        found, coverage = await broker.runtime.list_shards(interrupted)
+        assert (found, coverage.listed) == ([], ())
 
 
 @in_virtual_time

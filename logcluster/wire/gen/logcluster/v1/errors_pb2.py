@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1alogcluster/v1/errors.proto\x12\rlogcluster.v1\"\xeb\x01\n\x0b\x45rrorDetail\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x11\n\tretriable\x18\x04 \x01(\x08\x12\x10\n\x08\x64\x65\x66inite\x18\x05 \x01(\x08\x12\x18\n\x10refresh_metadata\x18\x06 \x01(\x08\x12\x0c\n\x04hint\x18\x07 \x01(\t\x12\x34\n\x05\x66\x61\x63ts\x18\x08 \x03(\x0b\x32%.logcluster.v1.ErrorDetail.FactsEntry\x1a,\n\nFactsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1alogcluster/v1/errors.proto\x12\rlogcluster.v1\"\xeb\x01\n\x0b\x45rrorDetail\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x11\n\tretriable\x18\x04 \x01(\x08\x12\x10\n\x08\x64\x65\x66inite\x18\x05 \x01(\x08\x12\x18\n\x10refresh_metadata\x18\x06 \x01(\x08\x12\x0c\n\x04hint\x18\x07 \x01(\t\x12\x34\n\x05\x66\x61\x63ts\x18\x08 \x03(\x0b\x32%.logcluster.v1.ErrorDetail.FactsEntry\x1a,\n\nFactsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"m\n\x0cListCoverage\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x17\n\x0fpartition_count\x18\x02 \x01(\x05\x12\x19\n\x11listed_partitions\x18\x03 \x03(\x05\x12\x1a\n\x12offline_partitions\x18\x04 \x03(\x05\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -27,4 +27,6 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ERRORDETAIL']._serialized_end=281
   _globals['_ERRORDETAIL_FACTSENTRY']._serialized_start=237
   _globals['_ERRORDETAIL_FACTSENTRY']._serialized_end=281
+  _globals['_LISTCOVERAGE']._serialized_start=283
+  _globals['_LISTCOVERAGE']._serialized_end=392
 # @@protoc_insertion_point(module_scope)

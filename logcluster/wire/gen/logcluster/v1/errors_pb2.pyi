@@ -89,3 +89,42 @@ class ErrorDetail(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ErrorDetail: _TypeAlias = ErrorDetail  # noqa: Y015
+
+@_typing.final
+class ListCoverage(_message.Message):
+    """The part of a coordinator's state that one broker's list covers. The responses of all brokers
+    are complete if every partition is in the `listed_partitions` of one of them. Otherwise a
+    coordinator is changing or offline. Brokers before 0.13.0 leave this unset.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    LISTED_PARTITIONS_FIELD_NUMBER: _builtins.int
+    OFFLINE_PARTITIONS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    """The coordinator's internal topic."""
+    partition_count: _builtins.int
+    """0 if the topic does not exist."""
+    @_builtins.property
+    def listed_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def offline_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Partitions without a leader, according to this broker's metadata."""
+
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition_count: _builtins.int = ...,
+        listed_partitions: _abc.Iterable[_builtins.int] | None = ...,
+        offline_partitions: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["listed_partitions", b"listed_partitions", "offline_partitions", b"offline_partitions", "partition_count", b"partition_count", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListCoverage: _TypeAlias = ListCoverage  # noqa: Y015

@@ -980,6 +980,7 @@ class ListQueuesResponse(_message.Message):
     GROUPS_WITH_WORKERS_FIELD_NUMBER: _builtins.int
     HIDDEN_PARTITION_COUNT_FIELD_NUMBER: _builtins.int
     STALLS_FIELD_NUMBER: _builtins.int
+    COVERAGE_FIELD_NUMBER: _builtins.int
     hidden_partition_count: _builtins.int
     """With `group`: the number of partitions omitted because the caller lacks permission to describe
     their topics.
@@ -1000,6 +1001,10 @@ class ListQueuesResponse(_message.Message):
         broker leads.
         """
 
+    @_builtins.property
+    def coverage(self) -> _errors_pb2.ListCoverage:
+        """Unset with `stalls_only`."""
+
     def __init__(
         self,
         *,
@@ -1008,10 +1013,11 @@ class ListQueuesResponse(_message.Message):
         groups_with_workers: _abc.Iterable[_builtins.str] | None = ...,
         hidden_partition_count: _builtins.int = ...,
         stalls: _abc.Iterable[Global___QueueStall] | None = ...,
+        coverage: _errors_pb2.ListCoverage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups_with_workers", b"groups_with_workers", "hidden_partition_count", b"hidden_partition_count", "loading_partitions", b"loading_partitions", "queues", b"queues", "stalls", b"stalls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage", "groups_with_workers", b"groups_with_workers", "hidden_partition_count", b"hidden_partition_count", "loading_partitions", b"loading_partitions", "queues", b"queues", "stalls", b"stalls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -314,21 +314,25 @@ class ListTransactionsResponse(_message.Message):
 
     TRANSACTIONS_FIELD_NUMBER: _builtins.int
     LOADING_PARTITIONS_FIELD_NUMBER: _builtins.int
+    COVERAGE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def transactions(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionListing]: ...
     @_builtins.property
     def loading_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Shards on this broker that are still loading. Retry to get their transactions."""
 
+    @_builtins.property
+    def coverage(self) -> _errors_pb2.ListCoverage: ...
     def __init__(
         self,
         *,
         transactions: _abc.Iterable[Global___TransactionListing] | None = ...,
         loading_partitions: _abc.Iterable[_builtins.int] | None = ...,
+        coverage: _errors_pb2.ListCoverage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["loading_partitions", b"loading_partitions", "transactions", b"transactions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage", "loading_partitions", b"loading_partitions", "transactions", b"transactions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -815,21 +819,25 @@ class ListPreparedTransactionsResponse(_message.Message):
 
     TRANSACTIONS_FIELD_NUMBER: _builtins.int
     LOADING_PARTITIONS_FIELD_NUMBER: _builtins.int
+    COVERAGE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def transactions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedTransaction]: ...
     @_builtins.property
     def loading_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Shards on this broker that are still loading. Retry to get their transactions."""
 
+    @_builtins.property
+    def coverage(self) -> _errors_pb2.ListCoverage: ...
     def __init__(
         self,
         *,
         transactions: _abc.Iterable[Global___PreparedTransaction] | None = ...,
         loading_partitions: _abc.Iterable[_builtins.int] | None = ...,
+        coverage: _errors_pb2.ListCoverage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["loading_partitions", b"loading_partitions", "transactions", b"transactions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage", "loading_partitions", b"loading_partitions", "transactions", b"transactions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,30 @@
+"""Converts the coverage of a coordinator's list to and from the fields of its response."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logcluster.model.coverage import Coverage
+from logcluster.wire.gen.logcluster.v1 import errors_pb2
+
+
+def coverage_fields(coverage: Coverage) -> dict[str, Any]:
+    """Return the keyword arguments that every list response of a coordinator takes."""
+    message = errors_pb2.ListCoverage(
+        topic=coverage.topic,
+        partition_count=coverage.partition_count,
+        listed_partitions=coverage.listed,
+        offline_partitions=coverage.offline,
+    )
+    return {"loading_partitions": coverage.loading, "coverage": message}
+
+
+def coverage_of(response: Any) -> Coverage:
+    """Read the fields that `coverage_fields` has set."""
+    return Coverage(
+        topic=response.coverage.topic,
+        partition_count=response.coverage.partition_count,
+        listed=tuple(response.coverage.listed_partitions),
+        loading=tuple(response.loading_partitions),
+        offline=tuple(response.coverage.offline_partitions),
+    )

@@ -1,0 +1,110 @@
+"""Lists of groups, queues and transactions are complete, or fail, while coordinators change."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from logcluster.client.context import ClientOptions
+from logcluster.model.errors import CoordinatorNotAvailable, QueueNotFound
+from logcluster.sim.world import World, WorldOptions
+
+NAMES = [f"name-{number}" for number in range(8)]
+SECTIONS = ("groups", "queues", "transactions")
+KINDS = (*SECTIONS, "prepared")
+
+
+async def listed(client, kind, **options):
+    admin = client.admin
+    if kind == "groups":
+        return [one.group for one in await admin.groups.list(**options)]
+    if kind == "queues":
+        return [one.group.removeprefix("queue-") for one in await admin.queues.list(**options)]
+    if kind == "prepared":
+        return sorted(one.token.partition("#")[0] for one in await admin.transactions.prepared(**options))
+    return [one.transactional_id for one in await admin.transactions.list(**options) if one.transactional_id in NAMES]
+
+
+async def fill(client):
+    for name in NAMES:
+        await client.admin.create_topic(name, partitions=1)  # a queue's coordinator depends on its partition
+        async with client.producer() as producer:
+            await producer.send(name, b"one")
+        async with client.consumer(name, group=name, start="earliest", max_records=1) as consumer:
+            assert [record.offset async for record in consumer] == [0]
+        async with client.queue(name, group=f"queue-{name}") as queue:
+            await queue.ack(await queue.read(1))
+        async with client.producer(transactional_id=name) as producer, producer.transaction(prepare=True) as txn:
+            await txn.send(name, b"undecided")
+            await txn.prepare(name)
+
+
+def play(script, *, brokers, replicas):
+    settings = {f"{section}.partitions": 4 for section in SECTIONS}
+    settings |= {f"{section}.replication_factor": replicas for section in SECTIONS}
+    settings["groups.initial_rebalance_delay_ms"] = 0
+    world = World(1, WorldOptions(brokers=brokers, settings=settings))
+
+    async def main():
+        await world.start()
+        async with world.connect(world.driver, options=ClientOptions(request_timeout_ms=6_000)) as client:
+            await fill(client)
+            await script(world, client)
+
+    world.run(main)
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_lists_stay_complete_through_restarts(brokers):
+    async def script(world, client):
+        is_over = False
+
+        async def watch(kind):
+            count = 0
+            while not is_over:
+                assert await listed(client, kind) == NAMES
+                count += 1
+                await asyncio.sleep(0.05)
+            return count
+
+        watchers = asyncio.gather(*map(watch, KINDS))
+        for node in world.nodes.values():
+            await node.stop()
+            node.start()
+            await world.wait(lambda node=node: node.is_active, timeout_ms=20_000, what="the restart")
+            node.crash()
+            node.start()
+            await world.wait(lambda node=node: node.is_active, timeout_ms=20_000, what="the restart")
+            await asyncio.sleep(0.5)
+        is_over = True
+        assert min(await watchers) > 5
+
+    play(script, brokers=brokers, replicas=brokers)
+
+
+def test_an_offline_partition_fails_a_list_unless_it_may_be_partial():
+    async def script(world, client):
+        await world.nodes[2].stop()
+        for kind in KINDS:
+            with pytest.raises(
+                CoordinatorNotAvailable, match=r"cannot list all .*: partitions? [\d, ]+ of __"
+            ) as raised:
+                await listed(client, kind)
+            assert "--allow-partial" in raised.value.hint
+            began_ms = world.now_ms
+            assert set() < set(await listed(client, kind, allow_partial=True)) < set(NAMES)
+            assert world.now_ms - began_ms < 1_000
+
+        reachable = await listed(client, "queues", allow_partial=True)
+        assert (await client.admin.queues.describe(f"queue-{reachable[0]}")).partitions
+        with pytest.raises(CoordinatorNotAvailable):
+            await client.admin.queues.describe(f"queue-{min(set(NAMES) - set(reachable))}")
+
+        world.nodes[2].start()
+        for kind in KINDS:
+            assert await listed(client, kind) == NAMES
+        with pytest.raises(QueueNotFound):
+            await client.admin.queues.describe("absent")
+
+    play(script, brokers=3, replicas=1)
