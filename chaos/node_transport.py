@@ -22,7 +22,7 @@ from typing import Any, Final, cast
 from chaos.interfaces import CLIENTS
 from chaos.node_links import LinkQueue, Links, Peer, peer_at
 from logcluster.model.ids import Endpoint
-from logcluster.rpc.lane.network import ConnectionType, LaneProtocol, Listener, TcpNetwork
+from logcluster.rpc.lane.network import ConnectionType, LaneProtocol, Listener, TcpNetwork, prepare_transport
 from logcluster.runtime.clock import SystemClock
 
 QUEUE_SIZE_BYTES_MAX: Final = 1024 * 1024
@@ -239,6 +239,7 @@ class LinkProtocol(LaneProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast(asyncio.Transport, transport)  # uvloop has classes of its own
+        prepare_transport(transport)  # the broker sees only the wrapper, which hides the TLS layer's buffer
         peer = self._peer
         if peer is None:
             name = transport.get_extra_info("peername")

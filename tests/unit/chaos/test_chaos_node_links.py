@@ -380,7 +380,7 @@ def test_links_hold_on_every_event_loop_that_brokers_run_on(factory: Callable[[]
         runner.run(scene())
 
 
-async def test_a_delayed_tls_connection_delivers_every_record_intact(brokers: list[Broker]) -> None:
+async def test_a_delayed_tls_connection_delivers_every_record_through_the_shared_buffer(brokers: list[Broker]) -> None:
     first, second = brokers
     authority = trustme.CA()
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context()
@@ -394,6 +394,8 @@ async def test_a_delayed_tls_connection_delivers_every_record_intact(brokers: li
     mine.transport.write(b"one")
     mine.transport.write(b"two")
     await theirs.wait(lambda: len(theirs.heard) == 6)
+    # With a buffer for each connection, the soak would measure memory that a real broker does not use.
+    assert len({id(end.transport._real._ssl_protocol._ssl_buffer) for end in (mine, theirs)}) == 1
     mine.transport.close()
     assert theirs.heard == b"onetwo"
 
