@@ -188,8 +188,8 @@ class Target(Protocol):
         """The wall clock of the broker jumps."""
         ...
 
-    async def damage(self, broker_id: int, *, seed: int) -> str:
-        """Flip a bit in a synced batch of a log; returns what was done, for people."""
+    async def damage(self, broker_id: int, *, seed: int, in_tails: bool = False) -> str:
+        """Flip a bit below the recovery point of a log, or with `in_tails` above that of each; returns a report."""
         ...
 
 

@@ -291,6 +291,18 @@ async def _bit_flip(active: ActiveFault) -> str:
     return "; ".join(said)
 
 
+async def _corrupt_tails(active: ActiveFault) -> str:
+    """The quorum returns at once, so that it could elect the corrupt replicas while their intact peer is down."""
+    target, corrupt = active.target, active.brokers[0]
+    late = active.rng.choice(active.others(corrupt))
+    active.undo.append(lambda: _restart_missing(target))
+    await target.power_loss(target.broker_ids)
+    said = await target.damage(corrupt, seed=active.rng.getrandbits(32), in_tails=True)
+    for broker_id in active.others(late):
+        await _restart(target, broker_id)
+    return f"power loss of all brokers, of which {late} stays down; {said}"
+
+
 async def _client_kill(active: ActiveFault) -> str:
     return "killed " + ", ".join(await active.clients.kill(active.rng, int(active.options["count"])))
 
@@ -359,6 +371,9 @@ KINDS: Final[Mapping[str, Kind]] = {
         "the wall clock jumps", "clock-jump", _clock_jump, {"by_ms": 3_600_000, "back": True}, is_availability=False
     ),
     "bit-flip": Kind("one bit of a stored log is flipped while the broker is down", "bit-flip", _bit_flip),
+    "corrupt-tails": Kind(
+        "all brokers lose power, its newest records are corrupted, and another stays down", "bit-flip", _corrupt_tails
+    ),
     "move": Kind("random partitions are moved off the broker", "resize", move_partitions, {"count": 3}),
     "client-kill": Kind(
         "client processes are killed", "client-kill", _client_kill, {"count": 1}, is_availability=False

@@ -1,8 +1,8 @@
-"""Flipping a bit of a stored batch, behind the back of the broker that stores it.
+"""Flips bits in the stored batches of a broker that is down.
 
-Only a batch below the recovery point of its log is hit: it was synced, the broker knows it, and a restart must not take
-it for a torn tail. Never the last batch of a log, and always a bit of the format, of the checksum, or of what that
-covers: base offset, length and leader epoch lie outside (see `logcluster.record.header`).
+Below the recovery point of a log, a restart must recognize the damage as corruption. Above it, and after a power loss,
+it looks like a torn write. The last batch of a log is never hit. The bit is always in the format, the checksum, or what
+that covers: base offset, length and leader epoch lie outside (see `logcluster.record.header`).
 """
 
 from __future__ import annotations
@@ -71,7 +71,23 @@ def flip_bit(data_directory: Path, *, seed: int, topics_first: bool = True) -> s
         batches = [batch for batch in batches if not batch.path.parent.name.startswith("__")] or batches
     if not batches:
         return None
-    batch = randomness.choice(batches)
+    return _flip(randomness.choice(batches), randomness)
+
+
+def flip_tail_bits(data_directory: Path, *, seed: int) -> str | None:
+    """Flip one bit in each user log, halfway between its recovery point and its end. None if no batch is there."""
+    randomness = random.Random(seed)
+    checkpoints = read_partition_checkpoints(PosixFilesystem(), str(data_directory)) or {}
+    done = []
+    for directory in sorted(path for path in data_directory.iterdir() if not path.name.startswith("__")):
+        checkpoint = checkpoints.get(directory.name)
+        recovery_point = 0 if checkpoint is None else checkpoint.recovery_point or 0
+        if tail := [batch for batch in list(_batches(directory))[:-1] if batch.header.base_offset >= recovery_point]:
+            done.append(_flip(tail[len(tail) // 2], randomness))
+    return "; ".join(done) or None
+
+
+def _flip(batch: StoredBatch, randomness: random.Random) -> str:
     header = batch.header
     position = batch.position + randomness.randrange(CHECKED_FROM_POSITION, header.size_bytes)
     bit = randomness.randrange(8)

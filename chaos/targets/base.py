@@ -51,23 +51,25 @@ async def empty(data: Path) -> None:
             path.unlink()
 
 
-async def flip_bit(data: Path, *, broker_id: int, seed: int) -> str:
+async def flip_bit(data: Path, *, broker_id: int, seed: int, in_tails: bool) -> str:
     """Flip a bit in a broker's data directory, as `Target.damage`; waits a while for a batch that may be damaged.
 
     Raises:
         FaultFailed: there is none after `DAMAGE_WAIT_S`, or the disk refuses.
     """
+    flip = node_damage.flip_tail_bits if in_tails else node_damage.flip_bit
     deadline_s = time.monotonic() + DAMAGE_WAIT_S
     while time.monotonic() < deadline_s:
         try:
-            done = node_damage.flip_bit(data, seed=seed)
+            done = flip(data, seed=seed)
         except (OSError, LogClusterError) as error:
             raise FaultFailed(f"the disk of broker {broker_id} cannot be damaged: {error}") from error
         if done is not None:
             return done
         await asyncio.sleep(DAMAGE_POLL_S)
+    side = "above" if in_tails else "below"
     raise FaultFailed(
-        f"broker {broker_id} has no batch to damage yet: it must be below a recovery point and not the last batch"
+        f"broker {broker_id} has no batch to damage yet: it must be {side} a recovery point and not the last batch"
     )
 
 

@@ -292,8 +292,8 @@ class ContainerTarget:
     async def jump_clock(self, broker_id: int, *, by_ms: int) -> None:
         raise FaultFailed(_INSIDE)
 
-    async def damage(self, broker_id: int, *, seed: int) -> str:
-        return await flip_bit(self._data(broker_id), broker_id=broker_id, seed=seed)
+    async def damage(self, broker_id: int, *, seed: int, in_tails: bool = False) -> str:
+        return await flip_bit(self._data(broker_id), broker_id=broker_id, seed=seed, in_tails=in_tails)
 
 
 def variables(settings: Mapping[str, Mapping[str, object]]) -> dict[str, str]:

@@ -275,5 +275,5 @@ class PodTarget:
     async def jump_clock(self, broker_id: int, *, by_ms: int) -> None:
         raise FaultFailed(_INSIDE)
 
-    async def damage(self, broker_id: int, *, seed: int) -> str:
+    async def damage(self, broker_id: int, *, seed: int, in_tails: bool = False) -> str:
         raise FaultFailed(_INSIDE)

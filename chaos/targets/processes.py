@@ -372,8 +372,8 @@ class ProcessTarget:
         """As `Target.jump_clock`; jumps add up, and jumping back undoes one."""
         await self._faults.jump_clock(broker_id, by_ms)
 
-    async def damage(self, broker_id: int, *, seed: int) -> str:
-        return await flip_bit(self._plan(broker_id).data_directory, broker_id=broker_id, seed=seed)
+    async def damage(self, broker_id: int, *, seed: int, in_tails: bool = False) -> str:
+        return await flip_bit(self._plan(broker_id).data_directory, broker_id=broker_id, seed=seed, in_tails=in_tails)
 
 
 def _control_directory(directory: Path) -> Path:
