@@ -236,7 +236,8 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
                 behind.append(f"{name} (without {', '.join(map(str, missing))})")
     return [
         _partition_check(
-            "partitions-offline", offline, total, "have no leader", "start a broker that has an in-sync replica"
+            "partitions-offline", offline, total, "have no leader",
+            "start the brokers of these replicas; one that logs `log_torn` waits for the others before it leads",
         ),
         _partition_check(
             "partitions-under-min-isr", short, total, "reject writes with acks=all",
