@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from logcluster.model.coverage import Coverage
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.wire.gen.logcluster.v1 import errors_pb2
 
 

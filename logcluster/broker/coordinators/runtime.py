@@ -17,9 +17,9 @@ from logcluster.broker.coordinators.requests import Request
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Coordinator, RecordCodec, Result
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,

@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.core.coordinators.coverage import check_complete
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.coverage import check_complete
 from logcluster.model.errors import (
     LeaderNotAvailable,
     LogClusterError,

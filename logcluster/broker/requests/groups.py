@@ -19,6 +19,7 @@ from logcluster.broker.requests.visibility import (
     visible_events,
     visible_group,
 )
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.groups.classic_requests import (
     ClassicHeartbeat,
     JoinGroup,
@@ -42,7 +43,6 @@ from logcluster.core.coordinators.groups.requests import (
     HeartbeatResult,
 )
 from logcluster.model.caller import Caller
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,

@@ -25,10 +25,10 @@ from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.broker.requests.visibility import (
     hidden_topics_error,
 )
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.ended_records import Decision
 from logcluster.model.caller import Caller
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import (

@@ -17,6 +17,7 @@ from logcluster.broker.requests.groups import may_see_group
 from logcluster.broker.requests.prepared_records import PreparedRecordChecks
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.transactions.prepared import PreparedContent
 from logcluster.core.coordinators.transactions.records import PreparedValue, ProducerKey
 from logcluster.core.coordinators.transactions.requests import (
@@ -26,7 +27,6 @@ from logcluster.core.coordinators.transactions.requests import (
 )
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.caller import Caller
-from logcluster.model.coverage import Coverage
 from logcluster.model.denials import DENIAL_TYPES, grant_hint, lacks
 from logcluster.model.errors import (
     InvalidRequest,

@@ -9,7 +9,7 @@ from logcluster.client.connections import Stubs, call
 from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
 from logcluster.client.retry import retry
-from logcluster.model.coverage import check_complete
+from logcluster.core.coordinators.coverage import check_complete
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError
 from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.coverage import coverage_of

@@ -16,6 +16,7 @@ from logcluster.api.group_service import GroupServicer
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupHost, GroupRequests
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.groups.records import EventValue
 from logcluster.core.coordinators.groups.requests import (
     NO_MEMBER_EPOCH,
@@ -31,7 +32,6 @@ from logcluster.core.coordinators.groups.requests import (
     HeartbeatResult,
 )
 from logcluster.model.caller import NOBODY
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     GroupIdNotFound,

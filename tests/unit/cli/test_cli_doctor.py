@@ -129,10 +129,10 @@ class Work:
         is_allowed = rule is not None and rule.permission is Permission.ALLOW
         return SimpleNamespace(is_allowed=is_allowed, rule=rule, reason="no rule allows it")
 
-    async def _prepared(self) -> list[PreparedFacts]:
+    async def _prepared(self, *, allow_partial: bool) -> list[PreparedFacts]:
         return self.undecided
 
-    async def _list(self) -> list[QueueListing]:
+    async def _list(self, *, allow_partial: bool) -> list[QueueListing]:
         return [
             QueueListing(group=group, topic=topic, partitions=(0,))
             for group in self.queues

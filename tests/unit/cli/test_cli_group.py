@@ -198,7 +198,7 @@ def test_list_shows_groups_in_the_states_asked_for(groups: FakeGroups) -> None:
     shown = run("ls", "--state", "stable", "--state", "empty")
 
     assert shown.exit_code == 0
-    assert groups.calls == [("list", (), {"states": ["stable", "empty"]})]
+    assert groups.calls == [("list", (), {"states": ["stable", "empty"], "allow_partial": False})]
     assert rows(shown.stdout) == [
         ["GROUP", "STATE", "MEMBERS", "GROUP-EPOCH", "COORDINATOR-ID", "KIND"],
         ["billing", "stable", "3", "9", "1", "consumer"],

@@ -74,7 +74,7 @@ class FakeQueues:
         if self.error is not None:
             raise self.error
 
-    async def list(self) -> Any:
+    async def list(self, *, allow_partial: bool = False) -> Any:
         return [QueueListing(group="workers", topic="jobs", partitions=(0, 1))]
 
     async def describe(self, group: str) -> QueueFacts:

@@ -88,11 +88,11 @@ class FakeTransactions:
         self.calls: list[tuple[Any, ...]] = []
         self.error: Exception | None = None
 
-    async def list(self, *, states: Any) -> Any:
+    async def list(self, *, states: Any, allow_partial: bool) -> Any:
         self.calls.append(("list", states))
         return [LISTING]
 
-    async def prepared(self) -> Any:
+    async def prepared(self, *, allow_partial: bool) -> Any:
         return [PREPARED]
 
     async def describe(self, name: str) -> Any:

@@ -16,6 +16,7 @@ from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, In
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.groups.classic_requests import (
     ClassicHeartbeat,
     JoinGroup,
@@ -44,7 +45,6 @@ from logcluster.core.coordinators.groups.requests import (
     Topics,
 )
 from logcluster.core.coordinators.machine import Result
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import LogClusterError, UnknownMemberId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity

@@ -8,13 +8,13 @@ from typing import Any, Final, NamedTuple, TypeVar
 from logcluster.broker.coordinators.queues.stored_queues import StoredQueues
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.queues.coordinator import QueueCoordinator
 from logcluster.core.coordinators.queues.parts import Part
 from logcluster.core.coordinators.queues.queue_state import QueueState, name_of, partition_prefix, queue_of
 from logcluster.core.coordinators.queues.records import QueueRecord
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import CoordinatorLoadInProgress, NotCoordinator
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id

@@ -16,10 +16,10 @@ from typing import Any, Final, NamedTuple
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.prepared import PreparedTransactions, next_question_ms
 from logcluster.core.coordinators.transactions.records import PreparedRecord, PreparedValue
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.probes import probe

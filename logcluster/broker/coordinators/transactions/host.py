@@ -17,6 +17,7 @@ from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
 from logcluster.broker.coordinators.transactions.marker_sender import MarkerSender, Participants, PendingMarkers
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds
 from logcluster.broker.metadata.producer_ids import ProducerIds
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.coordinator import REASONS, TransactionCoordinator
 from logcluster.core.coordinators.transactions.records import (
@@ -35,7 +36,6 @@ from logcluster.core.coordinators.transactions.requests import (
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.core.metadata.feature_levels import TRANSACTIONS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import (
     ConcurrentTransactions,
     CoordinatorNotAvailable,

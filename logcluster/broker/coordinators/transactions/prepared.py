@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.transactions.check_back import CheckBacks
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.core.coordinators.transactions.prepared import (
@@ -18,7 +19,6 @@ from logcluster.core.coordinators.transactions.records import PreparedValue, Tra
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import check_writable
-from logcluster.model.coverage import Coverage
 from logcluster.model.transactions import Outcome
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope

@@ -11,7 +11,7 @@ from support.core.classic_bench import ClassicBench
 from logcluster.api.group_service import GroupServicer
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
-from logcluster.model.coverage import Coverage
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.model.ids import TopicIdPartition
 
 

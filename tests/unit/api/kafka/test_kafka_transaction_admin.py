@@ -18,9 +18,9 @@ from logcluster.api.kafka.transactions.admin import (
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.producers import ProducerRequests
 from logcluster.broker.requests.transactions import TransactionRequests
+from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import TransactionDescription, TransactionListing
-from logcluster.model.coverage import Coverage
 from logcluster.model.errors import CoordinatorLoadInProgress, TransactionalIdNotFound, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId, TopicIdPartition
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.model.coverage import Coverage, check_complete
+from logcluster.core.coordinators.coverage import Coverage, check_complete
 from logcluster.model.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable
 
 
