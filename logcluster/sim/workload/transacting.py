@@ -17,7 +17,7 @@ from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord, RecordAck
 from logcluster.client.transactions.transaction import Transaction
-from logcluster.model.errors import LogClusterError, ProducerFenced, UnsupportedVersion
+from logcluster.model.errors import LogClusterError, ProducerFenced, TransactionAborted, UnsupportedVersion
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.consuming import polled
 from logcluster.sim.workload.ledger import Ledger, SentRecord, Speaker
@@ -32,6 +32,7 @@ AMOUNT_MAX: Final = 100
 ASK_AGAIN_MAX: Final = 3
 UPGRADE_PAUSE_MS: Final = 300
 READ_MS: Final = 100
+HURRIED_RECORDS_MIN: Final = 50
 HURRIED_RECORDS_MAX: Final = 200
 STEADY_SHARE: Final = 0.5
 """Of the instances: all their transactions write to the same partitions, so that they continue one another."""
@@ -283,6 +284,7 @@ class LinkActor(TransactingActor):
         self._target = target
         self.is_hurrying = False
         """The faults are over: process as fast as it goes, and abort nothing."""
+        self._hurried_count = HURRIED_RECORDS_MAX
 
     @property
     def _timeout_ms(self) -> int:
@@ -318,7 +320,7 @@ class LinkActor(TransactingActor):
         is_read = True
         try:
             async with transaction:
-                count_max = HURRIED_RECORDS_MAX if self.is_hurrying else self._options.records_max
+                count_max = self._hurried_count if self.is_hurrying else self._options.records_max
                 try:
                     records = await consumer.read(count_max, timeout_ms=READ_MS)
                 except LogClusterError:
@@ -337,6 +339,9 @@ class LinkActor(TransactingActor):
             return
         except LogClusterError as error:
             failure = error
+            if self.is_hurrying and isinstance(error, TransactionAborted):
+                # With small batches on a slow network, the same records would exceed the timeout every time.
+                self._hurried_count = max(HURRIED_RECORDS_MIN, self._hurried_count // 2)
         if note.has_asked and found and not (failure is not None and failure.definite):
             self._progress.note(found)
         await self._end(transaction, note, failure)

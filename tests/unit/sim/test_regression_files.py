@@ -19,6 +19,7 @@ SLOW = {
     "one-partition-without-leader",
     "leaving-while-being-lost",
     "lost-and-given-back-during-a-read",
+    "transaction-too-large-for-its-timeout",
 }
 GOOD: dict[str, Any] = {
     "seed": 7,
