@@ -13,6 +13,8 @@ from chaos.foreign.clients import IN_PYTHON, KINDS
 from chaos.foreign.conversation import ForeignClient, ForeignError
 
 PATIENCE_S = 60
+STARTED_MS = int(time.time() * 1_000)
+"""Records with an old timestamp would be deleted by the next retention check."""
 Found = TypeVar("Found")
 Start = Callable[..., ForeignClient]
 
@@ -57,8 +59,7 @@ def create(client: ForeignClient, what: str, partitions: int) -> str:
 def some_records(count: int, *, partitions: int = 2, tag: str = "v") -> list[list[Any]]:
     """Records as programs take them, in turn for each partition."""
     return [
-        [number % partitions, None, f"k{number}", f"{tag}{number}", [], 1_700_000_000_000 + number]
-        for number in range(count)
+        [number % partitions, None, f"k{number}", f"{tag}{number}", [], STARTED_MS + number] for number in range(count)
     ]
 
 
