@@ -50,7 +50,7 @@ class GrpcCallers:
         """See `Interceptor`."""
         # An old session must not keep anybody from getting a new one.
         authorize = None if method == AUTHENTICATE else self.authorize
-        return replace_behaviour(handler, self._known(behaviour_of(handler), authorize))
+        return replace_behaviour(handler, self._known(behaviour_of(handler), authorize, handler.response_streaming))
 
     def end_calls(self, is_welcome: Callable[[Caller], LogClusterError | None], *, grace_ms: int = 0) -> None:
         """End the running calls of those who are not welcome any more; `is_welcome` says why they are not.
@@ -72,8 +72,12 @@ class GrpcCallers:
         if self.authorize is not None:
             await _authorized(self.authorize, caller, context)
 
-    def _known(self, behaviour: Behaviour, authorize: Authorize | None) -> Behaviour:
+    def _known(self, behaviour: Behaviour, authorize: Authorize | None, is_stream: bool) -> Behaviour:
         async def run(request: Any, context: Any) -> Any:
+            if is_stream:
+                # grpc.aio (1.85.1) would send this with the first write, and record it only when that has finished.
+                # After a cancelled first write, `abort` sends it again, fails, and leaves the client without a status.
+                await context.send_initial_metadata(())
             try:
                 certificate, caller = self._identify(context)
                 if authorize is not None:
@@ -142,5 +146,6 @@ async def _authorized(authorize: Authorize, caller: Caller, context: Any) -> Cal
 
 
 def _end(timer: asyncio.Timeout, grace_ms: int = 0) -> None:
-    if not timer.expired():
-        timer.reschedule(asyncio.get_running_loop().time() + grace_ms / 1000)
+    due, planned = asyncio.get_running_loop().time() + grace_ms / 1000, timer.when()
+    if not timer.expired() and (planned is None or due < planned):
+        timer.reschedule(due)

@@ -142,3 +142,29 @@ async def test_running_calls_end_when_their_callers_are_not_welcome_any_more(wor
     world.callers.end_calls(lambda caller: None)
     world.callers.end_calls(lambda caller: AuthenticationFailed("its password has changed"))
     assert isinstance(await refusal(chat.read()), Disconnected)
+
+
+@pytest.mark.parametrize("size_bytes", [1, 1 << 20])
+async def test_a_stream_that_is_ended_during_its_first_write_gets_a_status(world, size_bytes):
+    class Revoking(Listening):
+        async def Chat(self, request_iterator, context):
+            world.callers.end_calls(lambda caller: AuthenticationFailed("its password has changed"))
+            await context.write(EchoResponse(payload=bytes(size_bytes)))
+            await asyncio.Event().wait()
+
+    async def read_all(chat):
+        async for _ in chat:
+            pass
+
+    world.servicer = Revoking()
+    chat = world.stub(await world.serve()).Chat()
+    assert isinstance(await refusal(read_all(chat)), Disconnected)
+
+
+async def test_a_later_grace_period_does_not_postpone_the_end_of_a_call(world):
+    chat = world.stub(await world.serve()).Chat()
+    await chat.write(EchoRequest(payload=b"a"))
+    await chat.read()
+    world.callers.end_calls(lambda caller: AuthenticationFailed("it was deleted"))
+    world.callers.end_calls(lambda caller: AuthenticationFailed("it was deleted"), grace_ms=3_600_000)
+    assert isinstance(await refusal(chat.read()), Disconnected)
