@@ -24,6 +24,8 @@ RENEW_AFTER: Final = 0.8
 FRESH_MS: Final = 5_000
 """As old may the session be with which a stream begins."""
 TIMEOUT_S: Final = 10.0
+_STATUS_LOST: Final = (grpc.StatusCode.INTERNAL, "Internal error from Core")
+_PROOF_ATTEMPTS_MAX: Final = 5
 _NOT_TAKEN: Final = (grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.UNAUTHENTICATED)
 
 
@@ -93,7 +95,7 @@ class GrpcSession:
             response_deserializer=pb.AuthenticateResponse.FromString,
         )
         try:
-            response = await prove(lambda: open_call(timeout=TIMEOUT_S), self._identity)
+            response = await _prove(lambda: open_call(timeout=TIMEOUT_S), self._identity)
         except grpc.aio.AioRpcError as error:
             if self._identity.is_optional and error.code() in _NOT_TAKEN:
                 self._authorization = ""
@@ -108,6 +110,17 @@ class GrpcSession:
         self._authorization = f"Session {response.session_token}"
         self._began_ms = self._clock.monotonic_ms()
         self._renew_ms = self._began_ms + int(response.session_lifetime_ms * RENEW_AFTER)
+
+
+async def _prove(open_call: Callable[[], Any], identity: Credentials) -> pb.AuthenticateResponse:
+    """As `prove`, but repeated if grpc.aio replaced the call's status, as it does when a call ends during a write."""
+    for _ in range(_PROOF_ATTEMPTS_MAX):
+        try:
+            return await prove(open_call, identity)
+        except grpc.aio.AioRpcError as error:
+            if (error.code(), error.details()) != _STATUS_LOST:
+                raise
+    raise errors.Disconnected("the broker ended the authentication call without a readable status")
 
 
 def _as_rpc_error(error: errors.LogClusterError) -> grpc.aio.AioRpcError:

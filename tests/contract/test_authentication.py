@@ -164,6 +164,24 @@ async def test_a_server_without_users_in_its_program_is_named_as_such(cluster):
     assert cluster.servicer.callers == [ANONYMOUS]
 
 
+@pytest.mark.parametrize("cluster", ["grpc"], indirect=True)
+@pytest.mark.parametrize(("losses", "expected"), [(2, errors.AuthenticationFailed), (99, errors.Disconnected)])
+async def test_a_proof_is_repeated_if_grpc_loses_its_status(cluster, monkeypatch, losses, expected):
+    left = iter(range(losses))
+
+    async def racing_prove(*arguments):
+        if next(left, None) is None:
+            return await prove(*arguments)
+        raise grpc.aio.AioRpcError(
+            grpc.StatusCode.INTERNAL, grpc.aio.Metadata(), grpc.aio.Metadata(), "Internal error from Core"
+        )
+
+    monkeypatch.setattr("logcluster.rpc.grpc_identity.prove", racing_prove)
+    endpoint = await cluster.serve(with_authentication=False)
+    with pytest.raises(expected):
+        await call(cluster.stub(endpoint, PasswordCredentials("alice", "secret")))
+
+
 @pytest.mark.parametrize("held_size_bytes_max", [lane_server.HELD_SIZE_BYTES_MAX, 0])
 async def test_a_node_sends_its_calls_right_behind_the_proof(lane, monkeypatch, held_size_bytes_max):
     monkeypatch.setattr(lane_server, "HELD_SIZE_BYTES_MAX", held_size_bytes_max)
