@@ -33,7 +33,7 @@ from logcluster.model.queues import QueueOrder, SettlementKind
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.wire.coverage import coverage_fields
+from logcluster.wire.coverage import coverage_fields, coverage_message
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_stalls import stall_to_message
 from logcluster.wire.status import error_detail
@@ -303,10 +303,10 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.DeleteQueueRequest, context: Context
     ) -> pb.DeleteQueueResponse:
         """Forget what this broker keeps of a queue. Cancellation: some may be forgotten."""
-        count = await self._requests.delete(
+        count, coverage = await self._requests.delete(
             caller_of(context), request.group, request.topics, timeout_ms=remaining_ms(context)
         )
-        return pb.DeleteQueueResponse(partition_count=count)
+        return pb.DeleteQueueResponse(partition_count=count, coverage=coverage_message(coverage))
 
     async def ResetQueue(self, request: pb.ResetQueueRequest, context: Context) -> pb.ResetQueueResponse:  # noqa: N802
         """Restart a queue at an offset. Cancellation: it may be reset."""

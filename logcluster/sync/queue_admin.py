@@ -49,12 +49,12 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
     def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
-        Partitions whose coordinator is offline are omitted.
+        Partitions whose coordinator is offline are omitted, and `offline_coordinator_count` is then positive.
 
         Args:
             group: The group name.
             listings: A recent result of `list`. If it includes the group, the queues are not listed again, which is
-                most of the brokers' work. `hidden_partition_count` is then 0.
+                most of the brokers' work. `hidden_partition_count` and `offline_coordinator_count` are then 0.
 
         Raises:
             QueueNotFound: No worker of the group has received records from any topic.
@@ -79,6 +79,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Raises:
             QueueNotFound: No worker of the group has received records from the topic or partition.
             UnknownTopicOrPartition: The topic or partition does not exist.
+            CoordinatorNotAvailable: A coordinator is offline, and no `partition` was given.
         """
         return self._wait(self._target.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit))
 
@@ -139,6 +140,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Raises:
             QueueNotFound: The group has no queue on one of these topics. Nothing was purged.
             TopicAuthorizationFailed: The caller is not authorized for a topic of the group.
+            CoordinatorNotAvailable: A coordinator is offline, so not all partitions are known. Nothing was purged.
             RequestTimedOut: Only some partitions may have been purged. A purge with an unknown outcome is not retried,
                 because that would also discard the records that have arrived since.
 
@@ -175,6 +177,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Raises:
             QueueNotFound: The group has no queue on these topics.
             NonEmptyGroup: The queue has workers. The progress of some partitions may have been deleted.
+            CoordinatorNotAvailable: A coordinator is offline. Repeat the call when it is back.
 
         Ctrl-C:
             The progress of some partitions may have been deleted.

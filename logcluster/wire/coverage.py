@@ -10,21 +10,25 @@ from logcluster.wire.gen.logcluster.v1 import errors_pb2
 
 def coverage_fields(coverage: Coverage) -> dict[str, Any]:
     """Return the keyword arguments that every list response of a coordinator takes."""
-    message = errors_pb2.ListCoverage(
+    return {"loading_partitions": coverage.loading, "coverage": coverage_message(coverage)}
+
+
+def coverage_message(coverage: Coverage) -> errors_pb2.ListCoverage:
+    """Convert everything but `loading`."""
+    return errors_pb2.ListCoverage(
         topic=coverage.topic,
         partition_count=coverage.partition_count,
         listed_partitions=coverage.listed,
         offline_partitions=coverage.offline,
     )
-    return {"loading_partitions": coverage.loading, "coverage": message}
 
 
 def coverage_of(response: Any) -> Coverage:
-    """Read the fields that `coverage_fields` has set."""
+    """Read the fields that `coverage_fields` has set. A response that fails while shards load has only `coverage`."""
     return Coverage(
         topic=response.coverage.topic,
         partition_count=response.coverage.partition_count,
         listed=tuple(response.coverage.listed_partitions),
-        loading=tuple(response.loading_partitions),
+        loading=tuple(getattr(response, "loading_partitions", ())),
         offline=tuple(response.coverage.offline_partitions),
     )

@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
+from logcluster.broker.coordinators.runtime import CoordinatorRuntime
+from logcluster.broker.requests.queues import QueueRequests
+from logcluster.cli.admin.queue_text import total_line
+from logcluster.client.admin.topic_readers import queued_topics
 from logcluster.client.context import ClientOptions
 from logcluster.model.errors import CoordinatorNotAvailable, QueueNotFound
+from logcluster.node.queues import Queues
 from logcluster.sim.world import World, WorldOptions
 
 NAMES = [f"name-{number}" for number in range(8)]
@@ -106,5 +112,93 @@ def test_an_offline_partition_fails_a_list_unless_it_may_be_partial():
             assert await listed(client, kind) == NAMES
         with pytest.raises(QueueNotFound):
             await client.admin.queues.describe("absent")
+
+    play(script, brokers=3, replicas=1)
+
+
+async def spread_queue(client):
+    """A queue with an unfinished record in each of eight partitions, whose state is on all brokers."""
+    await client.admin.create_topic("wide", partitions=8, replication_factor=3)
+    async with client.producer() as producer:
+        for partition in range(8):
+            await producer.send("wide", b"first", partition=partition)
+    async with client.queue("wide", group="wide") as queue:
+        finished = 0
+        while finished < 8:
+            records = await queue.read(8)
+            await queue.ack(records)
+            finished += len(records)
+    async with client.producer() as producer:
+        for partition in range(8):
+            await producer.send("wide", b"second", partition=partition)
+
+
+def test_a_queue_with_an_offline_coordinator_is_never_treated_as_whole():
+    async def script(world, client):
+        queues = client.admin.queues
+        await spread_queue(client)
+        assert (await queues.describe("wide")).offline_coordinator_count == 0
+        await world.nodes[2].stop()
+
+        for operation in (queues.purge, queues.peek, queues.delete):
+            with pytest.raises(CoordinatorNotAvailable):
+                await operation("wide", "wide")
+        with pytest.raises(CoordinatorNotAvailable):
+            await queued_topics(client.admin, "wide")
+        facts = await queues.describe("wide")
+        assert 0 < facts.depth < 8 and facts.offline_coordinator_count
+        assert "may be incomplete" in total_line(facts, now_ms=0)
+
+        world.nodes[2].start()
+        await world.wait(lambda: world.nodes[2].is_active, timeout_ms=20_000, what="the restart")
+        assert await queues.purge("wide") == 8
+
+    play(script, brokers=3, replicas=1)
+
+
+def all_queues(world):
+    return world.nodes[0].node.components.require(Queues).everywhere
+
+
+@pytest.mark.parametrize("way", ["native", "kafka"])
+def test_a_deletion_does_not_skip_a_shard_that_is_moving(monkeypatch, way):
+    async def script(world, client):
+        await spread_queue(client)
+        list_shards, delete, skips = CoordinatorRuntime.list_shards, QueueRequests.delete, [True]
+
+        async def none_served(self, list_shard):
+            _, coverage = await list_shards(self, list_shard)
+            return [], replace(coverage, listed=())
+
+        async def delete_once_without_shards(self, *arguments, **options):
+            with monkeypatch.context() as patch:
+                if skips and skips.pop():
+                    patch.setattr(CoordinatorRuntime, "list_shards", none_served)
+                return await delete(self, *arguments, **options)
+
+        monkeypatch.setattr(QueueRequests, "delete", delete_once_without_shards)
+        if way == "native":
+            await client.admin.queues.delete("wide")
+        else:
+            with pytest.raises(CoordinatorNotAvailable):
+                await all_queues(world).delete("wide", timeout_ms=5_000)
+            await all_queues(world).delete("wide", timeout_ms=5_000)
+        assert "wide" not in await listed(client, "queues")
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_a_share_group_with_an_offline_coordinator_is_not_reported_as_absent():
+    async def script(world, client):
+        await world.nodes[2].stop()
+        await asyncio.sleep(1)
+        reachable = await listed(client, "queues", allow_partial=True)
+        there, offline = f"queue-{reachable[0]}", f"queue-{min(set(NAMES) - set(reachable))}"
+        assert there in await all_queues(world).list_groups(wanted=there, timeout_ms=5_000)
+        with pytest.raises(CoordinatorNotAvailable):
+            await all_queues(world).list_groups(wanted=offline, timeout_ms=5_000)
+        with pytest.raises(CoordinatorNotAvailable):
+            await all_queues(world).delete(there, timeout_ms=5_000)
+        assert await listed(client, "queues", allow_partial=True) == reachable
 
     play(script, brokers=3, replicas=1)

@@ -2482,8 +2482,10 @@ type DeleteQueueResponse struct {
 	// The number of partitions whose state was deleted. If every broker returns 0, the queue did not
 	// exist.
 	PartitionCount int32 `protobuf:"varint,1,opt,name=partition_count,json=partitionCount,proto3" json:"partition_count,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The shards that were searched. Ask all brokers again until their responses are complete.
+	Coverage      *ListCoverage `protobuf:"bytes,2,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteQueueResponse) Reset() {
@@ -2521,6 +2523,13 @@ func (x *DeleteQueueResponse) GetPartitionCount() int32 {
 		return x.PartitionCount
 	}
 	return 0
+}
+
+func (x *DeleteQueueResponse) GetCoverage() *ListCoverage {
+	if x != nil {
+		return x.Coverage
+	}
+	return nil
 }
 
 var File_logcluster_v1_queues_proto protoreflect.FileDescriptor
@@ -2727,9 +2736,10 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\x12ResetQueueResponse\"B\n" +
 	"\x12DeleteQueueRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
-	"\x06topics\x18\x02 \x03(\tR\x06topics\">\n" +
+	"\x06topics\x18\x02 \x03(\tR\x06topics\"w\n" +
 	"\x13DeleteQueueResponse\x12'\n" +
-	"\x0fpartition_count\x18\x01 \x01(\x05R\x0epartitionCount*T\n" +
+	"\x0fpartition_count\x18\x01 \x01(\x05R\x0epartitionCount\x127\n" +
+	"\bcoverage\x18\x02 \x01(\v2\x1b.logcluster.v1.ListCoverageR\bcoverage*T\n" +
 	"\n" +
 	"QueueOrder\x12\x1b\n" +
 	"\x17QUEUE_ORDER_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -2849,31 +2859,32 @@ var file_logcluster_v1_queues_proto_depIdxs = []int32{
 	29, // 25: logcluster.v1.ListQueuesResponse.queues:type_name -> logcluster.v1.QueueListing
 	7,  // 26: logcluster.v1.ListQueuesResponse.stalls:type_name -> logcluster.v1.QueueStall
 	40, // 27: logcluster.v1.ListQueuesResponse.coverage:type_name -> logcluster.v1.ListCoverage
-	3,  // 28: logcluster.v1.QueueService.OpenQueueSession:input_type -> logcluster.v1.OpenQueueSessionRequest
-	8,  // 29: logcluster.v1.QueueService.AcquireRecords:input_type -> logcluster.v1.AcquireRecordsRequest
-	12, // 30: logcluster.v1.QueueService.SettleRecords:input_type -> logcluster.v1.SettleRecordsRequest
-	18, // 31: logcluster.v1.QueueService.DescribeQueue:input_type -> logcluster.v1.DescribeQueueRequest
-	22, // 32: logcluster.v1.QueueService.PeekQueue:input_type -> logcluster.v1.PeekQueueRequest
-	25, // 33: logcluster.v1.QueueService.DecideRecords:input_type -> logcluster.v1.DecideRecordsRequest
-	30, // 34: logcluster.v1.QueueService.PurgeQueue:input_type -> logcluster.v1.PurgeQueueRequest
-	27, // 35: logcluster.v1.QueueService.ListQueues:input_type -> logcluster.v1.ListQueuesRequest
-	34, // 36: logcluster.v1.QueueService.DeleteQueue:input_type -> logcluster.v1.DeleteQueueRequest
-	32, // 37: logcluster.v1.QueueService.ResetQueue:input_type -> logcluster.v1.ResetQueueRequest
-	6,  // 38: logcluster.v1.QueueService.OpenQueueSession:output_type -> logcluster.v1.OpenQueueSessionResponse
-	9,  // 39: logcluster.v1.QueueService.AcquireRecords:output_type -> logcluster.v1.AcquireRecordsResponse
-	15, // 40: logcluster.v1.QueueService.SettleRecords:output_type -> logcluster.v1.SettleRecordsResponse
-	19, // 41: logcluster.v1.QueueService.DescribeQueue:output_type -> logcluster.v1.DescribeQueueResponse
-	23, // 42: logcluster.v1.QueueService.PeekQueue:output_type -> logcluster.v1.PeekQueueResponse
-	26, // 43: logcluster.v1.QueueService.DecideRecords:output_type -> logcluster.v1.DecideRecordsResponse
-	31, // 44: logcluster.v1.QueueService.PurgeQueue:output_type -> logcluster.v1.PurgeQueueResponse
-	28, // 45: logcluster.v1.QueueService.ListQueues:output_type -> logcluster.v1.ListQueuesResponse
-	35, // 46: logcluster.v1.QueueService.DeleteQueue:output_type -> logcluster.v1.DeleteQueueResponse
-	33, // 47: logcluster.v1.QueueService.ResetQueue:output_type -> logcluster.v1.ResetQueueResponse
-	38, // [38:48] is the sub-list for method output_type
-	28, // [28:38] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	40, // 28: logcluster.v1.DeleteQueueResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	3,  // 29: logcluster.v1.QueueService.OpenQueueSession:input_type -> logcluster.v1.OpenQueueSessionRequest
+	8,  // 30: logcluster.v1.QueueService.AcquireRecords:input_type -> logcluster.v1.AcquireRecordsRequest
+	12, // 31: logcluster.v1.QueueService.SettleRecords:input_type -> logcluster.v1.SettleRecordsRequest
+	18, // 32: logcluster.v1.QueueService.DescribeQueue:input_type -> logcluster.v1.DescribeQueueRequest
+	22, // 33: logcluster.v1.QueueService.PeekQueue:input_type -> logcluster.v1.PeekQueueRequest
+	25, // 34: logcluster.v1.QueueService.DecideRecords:input_type -> logcluster.v1.DecideRecordsRequest
+	30, // 35: logcluster.v1.QueueService.PurgeQueue:input_type -> logcluster.v1.PurgeQueueRequest
+	27, // 36: logcluster.v1.QueueService.ListQueues:input_type -> logcluster.v1.ListQueuesRequest
+	34, // 37: logcluster.v1.QueueService.DeleteQueue:input_type -> logcluster.v1.DeleteQueueRequest
+	32, // 38: logcluster.v1.QueueService.ResetQueue:input_type -> logcluster.v1.ResetQueueRequest
+	6,  // 39: logcluster.v1.QueueService.OpenQueueSession:output_type -> logcluster.v1.OpenQueueSessionResponse
+	9,  // 40: logcluster.v1.QueueService.AcquireRecords:output_type -> logcluster.v1.AcquireRecordsResponse
+	15, // 41: logcluster.v1.QueueService.SettleRecords:output_type -> logcluster.v1.SettleRecordsResponse
+	19, // 42: logcluster.v1.QueueService.DescribeQueue:output_type -> logcluster.v1.DescribeQueueResponse
+	23, // 43: logcluster.v1.QueueService.PeekQueue:output_type -> logcluster.v1.PeekQueueResponse
+	26, // 44: logcluster.v1.QueueService.DecideRecords:output_type -> logcluster.v1.DecideRecordsResponse
+	31, // 45: logcluster.v1.QueueService.PurgeQueue:output_type -> logcluster.v1.PurgeQueueResponse
+	28, // 46: logcluster.v1.QueueService.ListQueues:output_type -> logcluster.v1.ListQueuesResponse
+	35, // 47: logcluster.v1.QueueService.DeleteQueue:output_type -> logcluster.v1.DeleteQueueResponse
+	33, // 48: logcluster.v1.QueueService.ResetQueue:output_type -> logcluster.v1.ResetQueueResponse
+	39, // [39:49] is the sub-list for method output_type
+	29, // [29:39] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_queues_proto_init() }

@@ -68,8 +68,11 @@ class AllQueues:
         self._channels = channels
         self._image = image
 
-    async def list_groups(self, *, timeout_ms: int) -> dict[str, GroupTopics]:
-        """Every group with queues.
+    async def list_groups(self, *, wanted: str | None = None, timeout_ms: int) -> dict[str, GroupTopics]:
+        """Every group with queues, except those whose coordinators are offline.
+
+        Args:
+            wanted: a group that is omitted only if it is certain not to exist.
 
         Raises:
             CoordinatorLoadInProgress, CoordinatorNotAvailable: some are not known yet; ask again.
@@ -81,12 +84,12 @@ class AllQueues:
         if self._image().feature_level < QUEUES_LEVEL:
             return {}
         answers = await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(), timeout_ms)
-        # Kafka's protocol cannot ask for a partial list, and one offline partition must not fail every group.
-        check_complete([coverage_of(answer) for answer in answers], what="queues", allow_partial=True)
         for answer in answers:
             for queue in answer.queues:
                 found.setdefault(queue.group, set()).add(queue.topic)
             active.update(answer.groups_with_workers)
+        # Kafka's protocol cannot ask for a partial list, and one offline partition must not fail every group.
+        _check_complete(answers, allow_partial=wanted is None or wanted in found)
         return {group: GroupTopics(topics, group in active) for group, topics in found.items()}
 
     async def describe(self, group: str, topics: Collection[str], *, timeout_ms: int) -> GroupFacts:
@@ -121,11 +124,16 @@ class AllQueues:
 
         Raises:
             NonEmptyGroup: there are workers. Some of it may be forgotten.
+            CoordinatorNotAvailable: a coordinator is offline or moving; ask again.
             LogClusterError: a broker has not answered.
         Cancellation: some of it may be forgotten.
         """
+        # Delete nothing while it is already known that a part would be left.
+        _check_complete(await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(group=group), timeout_ms))
         request = pb.DeleteQueueRequest(group=group, topics=topics)
-        return sum([one.partition_count for one in await self._ask(lambda stub: stub.DeleteQueue, request, timeout_ms)])
+        answers = await self._ask(lambda stub: stub.DeleteQueue, request, timeout_ms)
+        _check_complete(answers)
+        return sum(answer.partition_count for answer in answers)
 
     async def reset(
         self, group: str, offsets: Mapping[TopicPartition, int], *, timeout_ms: int
@@ -193,3 +201,7 @@ class AllQueues:
             if isinstance(answer, LogClusterError):
                 raise answer
         return answers
+
+
+def _check_complete(answers: Iterable[Any], *, allow_partial: bool = False) -> None:
+    check_complete([coverage_of(answer) for answer in answers], what="queues", allow_partial=allow_partial)

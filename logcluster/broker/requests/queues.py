@@ -241,8 +241,10 @@ class QueueRequests:
             if may_see_group(access, caller, stall.group) and access.may(caller, Operation.DESCRIBE_TOPIC, stall.topic)
         ]
 
-    async def delete(self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int) -> int:
-        """Delete the stored state for these topics, or for all; returns the number of partitions.
+    async def delete(
+        self, caller: Caller, group: str, topics: Sequence[str], *, timeout_ms: int
+    ) -> tuple[int, Coverage]:
+        """Delete the stored state for these topics, or for all. Returns as `LocalQueueStates.delete`.
 
         Cancellation: some may be deleted.
         """

@@ -110,7 +110,7 @@ class ShareGroupAdmin:
         return progress
 
     async def _facts(self, group: str, *, timeout_ms: int, is_known: bool) -> GroupFacts:
-        found = (await self._queues.list_groups(timeout_ms=timeout_ms)).get(group)
+        found = (await self._queues.list_groups(wanted=None if is_known else group, timeout_ms=timeout_ms)).get(group)
         if found is None and not is_known:
             raise GroupIdNotFound(f"share group {group!r} does not exist", group=group)
         return await self._queues.describe(group, () if found is None else found.topics, timeout_ms=timeout_ms)

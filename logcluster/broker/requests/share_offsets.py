@@ -80,7 +80,7 @@ class ShareOffsetAdmin:
 
     async def _require_empty(self, group: str, timeout_ms: int) -> GroupTopics | None:
         members = self._members.members(group)
-        known = (await self._queues.list_groups(timeout_ms=timeout_ms)).get(group)
+        known = (await self._queues.list_groups(wanted=group, timeout_ms=timeout_ms)).get(group)
         if members or (known is not None and known.has_workers):
             raise NonEmptyGroup(
                 f"share group {group!r} has active members", hint="stop its consumers and workers first"

@@ -62,6 +62,7 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
         "stalled_partitions": len(facts.stalls),
         "unknown_partitions": len(facts.failures),
         "hidden_partitions": facts.hidden_partition_count,
+        "offline_coordinators": facts.offline_coordinator_count,
         "workers": len(facts.sessions),
     }
 
@@ -89,6 +90,8 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
         parts.append(f"{count_text(len(reasons), 'partition')} stalled ({plain(', '.join(dict.fromkeys(reasons)))})")
     if facts.failures:
         parts.append(f"{count_text(len(facts.failures), 'partition')} unknown")
+    if facts.offline_coordinator_count:
+        parts.append(f"may be incomplete: {count_text(facts.offline_coordinator_count, 'coordinator')} offline")
     return "; ".join(parts)
 
 

@@ -13,7 +13,7 @@ import platform
 import sys
 import tarfile
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -50,6 +50,11 @@ OF_CLUSTER: Final = (
     "settings.json",
 )
 OF_GROUPS: Final = ("groups.json", "queues.json")
+STORED_IN: Final = {
+    "transactions.json": "__transaction_state",
+    "groups.json": "__consumer_offsets",
+    "queues.json": "__queue_state",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +111,19 @@ async def cluster_parts(client: Client, *, has_groups: bool) -> list[Part]:
     if has_groups:
         parts.append(await _asked("groups.json", "groups, members, committed offsets", lambda: _groups(client)))
         parts.append(await _asked("queues.json", "queues, their workers and policies", lambda: _queues(client)))
-    return parts
+    partial = await _partial_lists(client)
+    problem = "entries whose coordinator is offline"
+    return [replace(part, problem=problem) if part.name in partial and not part.problem else part for part in parts]
+
+
+async def _partial_lists(client: Client) -> set[str]:
+    """The files whose coordinators' topic has an offline partition."""
+    try:
+        topics = await client.admin.list_topics(include_internal=True)
+    except LogClusterError:
+        return set()  # reported for metadata.json
+    offline = {name for name, topic in topics.items() if any(one.leader_id is None for one in topic.partitions)}
+    return {file for file, topic in STORED_IN.items() if topic in offline}
 
 
 def unreachable_parts(error: LogClusterError, *, has_groups: bool) -> list[Part]:

@@ -24,12 +24,14 @@ async def ask_every_broker(
     request: object,
     *,
     check: Callable[[Sequence[Any]], None] = lambda answers: None,
+    is_worth_it: Callable[[LogClusterError], bool] = lambda error: error.retriable,
 ) -> list[tuple[int, Any]]:
     """Ask every active broker; returns their answers by broker id.
 
     Args:
         method: of the brokers' stubs; may be called several times.
         check: raises if the responses are incomplete.
+        is_worth_it: whether to ask again after an error.
 
     Raises:
         LogClusterError: some broker refused, or did not answer within the client's request timeout.
@@ -51,13 +53,6 @@ async def ask_every_broker(
         answers = await fan_out(ask, active, limit=len(active))
         check([answer for _, answer in answers])
         return answers
-
-    # Stop early for a missing coordinator, so that the caller gets this reason and not a timeout.
-    patience_ends_ms = context.clock.monotonic_ms() + context.options.request_timeout_ms // 2
-
-    def is_worth_it(error: LogClusterError) -> bool:
-        is_late = context.clock.monotonic_ms() >= patience_ends_ms
-        return error.retriable and not (is_late and isinstance(error, CoordinatorNotAvailable))
 
     return await retry(
         attempt,
@@ -88,4 +83,11 @@ async def ask_every_coordinator(
     def check(answers: Sequence[Any]) -> None:
         check_complete([coverage_of(answer) for answer in answers], what=what, allow_partial=allow_partial)
 
-    return await ask_every_broker(context, method, request, check=check)
+    # Stop early for a missing coordinator, so that the caller gets this reason and not a timeout.
+    patience_ends_ms = context.clock.monotonic_ms() + context.options.request_timeout_ms // 2
+
+    def is_worth_it(error: LogClusterError) -> bool:
+        is_late = context.clock.monotonic_ms() >= patience_ends_ms
+        return error.retriable and not (is_late and isinstance(error, CoordinatorNotAvailable))
+
+    return await ask_every_broker(context, method, request, check=check, is_worth_it=is_worth_it)

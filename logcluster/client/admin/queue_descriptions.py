@@ -97,6 +97,8 @@ class QueueFacts:
     """The error for each partition whose state could not be retrieved."""
     hidden_partition_count: int = 0
     """The number of partitions omitted because the caller is not authorized to describe their topics."""
+    offline_coordinator_count: int = 0
+    """The number of offline partitions of `__queue_state`. If positive, the group may have further partitions."""
 
     @property
     def is_cloud_queue(self) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import builtins
 import shlex
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.listings import ask_every_broker, ask_every_coordinator
@@ -28,6 +28,7 @@ from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
 from logcluster.client.retry import Doubt, retry
+from logcluster.core.coordinators.coverage import offline_partitions
 from logcluster.model.errors import (
     InvalidRecordState,
     InvalidRequest,
@@ -42,6 +43,7 @@ from logcluster.model.ids import TopicPartition
 from logcluster.model.queues import QueueStall
 from logcluster.record.dead_letters import content_checksum
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.coverage import coverage_of
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
 from logcluster.wire.status import error_from_detail
@@ -50,6 +52,14 @@ _ATTEMPT_MS: Final = 5_000
 _PATIENCE_MS: Final = 3_000
 """So long partitions are asked again that have no leader, or another one than a moment ago."""
 _PAUSE_MS: Final = 100
+
+
+class _Listed(NamedTuple):
+    """Queues, and what the list leaves out. See the fields of `QueueFacts`."""
+
+    queues: list[QueueListing]
+    hidden_partition_count: int = 0
+    offline_coordinator_count: int = 0
 
 
 class QueueAdmin:
@@ -68,12 +78,9 @@ class QueueAdmin:
             CoordinatorNotAvailable: A coordinator stayed offline for half of the client's request timeout.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return (await self._list(pb.ListQueuesRequest(), allow_partial=allow_partial))[0]
+        return (await self._list(pb.ListQueuesRequest(), allow_partial=allow_partial)).queues
 
-    async def _list(
-        self, request: pb.ListQueuesRequest, *, allow_partial: bool
-    ) -> tuple[builtins.list[QueueListing], int]:
-        """The queues, and how many partitions of the requested group are hidden from the caller."""
+    async def _list(self, request: pb.ListQueuesRequest, *, allow_partial: bool) -> _Listed:
         answers = await ask_every_coordinator(
             self._context, lambda stubs: stubs.queues.ListQueues, request, what="queues", allow_partial=allow_partial
         )
@@ -81,10 +88,12 @@ class QueueAdmin:
         for _, answer in answers:
             for item in answer.queues:
                 found.setdefault((item.group, item.topic), set()).update(item.partitions)
-        return [
+        queues = [
             QueueListing(group=group, topic=topic, partitions=tuple(sorted(partitions)))
             for (group, topic), partitions in sorted(found.items())
-        ], sum(answer.hidden_partition_count for _, answer in answers)
+        ]
+        offline = offline_partitions([coverage_of(answer) for _, answer in answers])
+        return _Listed(queues, sum(answer.hidden_partition_count for _, answer in answers), len(offline))
 
     async def configured_groups(self) -> builtins.list[str]:
         """Return the sorted names of the groups that have queue settings, including groups without a queue.
@@ -110,12 +119,12 @@ class QueueAdmin:
     async def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
-        Partitions whose coordinator is offline are omitted.
+        Partitions whose coordinator is offline are omitted, and `offline_coordinator_count` is then positive.
 
         Args:
             group: The group name.
             listings: A recent result of `list`. If it includes the group, the queues are not listed again, which is
-                most of the brokers' work. `hidden_partition_count` is then 0.
+                most of the brokers' work. `hidden_partition_count` and `offline_coordinator_count` are then 0.
 
         Raises:
             QueueNotFound: No worker of the group has received records from any topic.
@@ -124,7 +133,9 @@ class QueueAdmin:
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         listed = [queue for queue in listings if queue.group == group]
-        queues, hidden_count = (listed, 0) if listed else await self._of(group, ())
+        queues, hidden_count, offline_count = (
+            _Listed(listed) if listed else await self._of(group, (), allow_partial=True)
+        )
         wanted = {TopicPartition(queue.topic, partition) for queue in queues for partition in queue.partitions}
         clock = self._context.clock
         deadline_ms = clock.monotonic_ms() + min(_PATIENCE_MS, self._context.options.request_timeout_ms)
@@ -142,6 +153,7 @@ class QueueAdmin:
             sessions=join_sessions(answers),
             failures={name: failures.get(name) or _no_leader(name) for name in sorted(missing)},
             hidden_partition_count=hidden_count,
+            offline_coordinator_count=offline_count,
         )
 
     async def _describe(
@@ -194,13 +206,14 @@ class QueueAdmin:
         Raises:
             QueueNotFound: No worker of the group has received records from the topic or partition.
             UnknownTopicOrPartition: The topic or partition does not exist.
+            CoordinatorNotAvailable: A coordinator is offline, and no `partition` was given.
         """
         if limit < 1 or from_offset < 0:
             raise InvalidRequest(
                 f"`limit` must be at least 1 and `from_offset` at least 0, not {limit} and {from_offset}"
             )
         if partition is None:
-            queues, _ = await self._of(group, (topic,))
+            queues = (await self._of(group, (topic,))).queues
             partitions = [number for queue in queues for number in queue.partitions]
         else:
             partitions = [partition]
@@ -299,13 +312,14 @@ class QueueAdmin:
         Raises:
             QueueNotFound: The group has no queue on one of these topics. Nothing was purged.
             TopicAuthorizationFailed: The caller is not authorized for a topic of the group.
+            CoordinatorNotAvailable: A coordinator is offline, so not all partitions are known. Nothing was purged.
             RequestTimedOut: Only some partitions may have been purged. A purge with an unknown outcome is not retried,
                 because that would also discard the records that have arrived since.
 
         Cancellation:
             Some partitions may have been purged.
         """
-        queues, hidden_count = await self._of(group, topics)
+        queues, hidden_count, _ = await self._of(group, topics)
         if hidden_count:
             raise TopicAuthorizationFailed(
                 f"group {group!r} also uses topics that you are not authorized to describe",
@@ -347,7 +361,7 @@ class QueueAdmin:
         Cancellation:
             The queue may or may not have been reset.
         """
-        await self._of(group, [topic])
+        await self._of(group, [topic], allow_partial=True)
         request = pb.ResetQueueRequest(group=group, topic=topic, partition=partition, start_offset=offset)
         await self._ask_leader(topic, partition, lambda queues: queues.ResetQueue, request)
 
@@ -361,19 +375,19 @@ class QueueAdmin:
         Raises:
             QueueNotFound: The group has no queue on these topics.
             NonEmptyGroup: The queue has workers. The progress of some partitions may have been deleted.
+            CoordinatorNotAvailable: A coordinator is offline. Repeat the call when it is back.
 
         Cancellation:
             The progress of some partitions may have been deleted.
         """
-        await self._of(group, topics, allow_partial=False)
-        await ask_every_broker(
-            self._context, lambda stubs: stubs.queues.DeleteQueue, pb.DeleteQueueRequest(group=group, topics=topics)
+        await self._of(group, topics)
+        request = pb.DeleteQueueRequest(group=group, topics=topics)
+        await ask_every_coordinator(
+            self._context, lambda stubs: stubs.queues.DeleteQueue, request, what="queues", allow_partial=False
         )
 
-    async def _of(
-        self, group: str, topics: Collection[str], *, allow_partial: bool = True
-    ) -> tuple[builtins.list[QueueListing], int]:
-        """The group's queues, at least one, and the number of its partitions that are hidden from the caller.
+    async def _of(self, group: str, topics: Collection[str], *, allow_partial: bool = False) -> _Listed:
+        """The group's queues, at least one.
 
         Args:
             topics: none: of all.
@@ -381,13 +395,13 @@ class QueueAdmin:
         """
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError(f"pass each topic name as a separate string argument, not {topics!r}")
-        listed, hidden_count = await self._list(
+        listed, hidden_count, offline_count = await self._list(
             pb.ListQueuesRequest(group=group, topics=topics), allow_partial=allow_partial
         )
         # Brokers before 0.3.0 list the queues of all groups.
         found = [queue for queue in listed if queue.group == group and (not topics or queue.topic in topics)]
-        if not found and allow_partial:  # only a complete list shows that there is none
-            return await self._of(group, topics, allow_partial=False)
+        if not found and offline_count:  # only a complete list shows that there is none
+            return await self._of(group, topics)
         if not found and hidden_count:
             raise TopicAuthorizationFailed(
                 f"group {group!r} uses only topics that you are not authorized to describe", group=group
@@ -395,7 +409,7 @@ class QueueAdmin:
         if not found:
             on = f" on {', '.join(topics)}" if topics else ""
             raise QueueNotFound(f"group {group!r} has no queue{on}", group=group)
-        return found, hidden_count
+        return _Listed(found, hidden_count, offline_count)
 
     async def _ask_leader(
         self,

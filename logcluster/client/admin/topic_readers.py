@@ -14,6 +14,8 @@ async def queued_topics(admin: Admin, group: str) -> set[str]:
         facts = await admin.queues.describe(group)
     except QueueNotFound:
         return set()
+    if facts.offline_coordinator_count:
+        return {queue.topic for queue in await admin.queues.list() if queue.group == group}  # waits for all, or raises
     return {partition.topic for partition in facts.partitions} | {name.topic for name in facts.failures}
 
 

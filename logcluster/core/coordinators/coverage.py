@@ -30,6 +30,11 @@ class Coverage:
     offline: tuple[int, ...] = ()
 
 
+def offline_partitions(coverages: Collection[Coverage]) -> set[int]:
+    """The partitions that a partial list omits."""
+    return {index for one in coverages for index in one.offline}.difference(*(one.listed for one in coverages))
+
+
 def check_complete(coverages: Collection[Coverage], *, what: str, allow_partial: bool = False) -> None:
     """Check the responses of all active brokers. With `allow_partial`, offline partitions may be missing.
 
@@ -43,7 +48,7 @@ def check_complete(coverages: Collection[Coverage], *, what: str, allow_partial:
     newest = max(coverages, key=lambda one: one.partition_count)
     missing = set(range(newest.partition_count)).difference(*(one.listed for one in coverages))
     if allow_partial:
-        missing = missing.difference(*(one.offline for one in coverages))
+        missing -= offline_partitions(coverages)
     if missing:
         numbers = ", ".join(map(str, sorted(missing)))
         subject = f"partitions {numbers} of {newest.topic} have"

@@ -76,7 +76,7 @@ class Brokers:
         """Returns in how many partitions there was something."""
         return sum(
             [
-                await node.components.require(Queues).local_states.delete(group, topic_ids, timeout_ms=2_000)
+                (await node.components.require(Queues).local_states.delete(group, topic_ids, timeout_ms=2_000))[0]
                 for node in self.running()
             ]
         )

@@ -164,6 +164,15 @@ def test_a_broker_that_does_not_answer_is_noted_and_the_others_are_there(admin: 
     assert "groups.json" not in files, "only when asked for"
 
 
+def test_a_list_with_an_offline_coordinator_is_reported_as_partial(admin: FakeAdmin) -> None:
+    offline = (PartitionFacts(partition=0, leader_id=None, leader_epoch=1),)
+    topic = TopicFacts(name="__transaction_state", topic_id=b"t", partitions=offline)
+    admin.list_topics = _answers({topic.name: topic})
+    stderr = run("--out", "b.tar.gz").stderr
+    assert stderr.count("missing from the bundle") == 1
+    assert "transactions.json: entries whose coordinator is offline" in stderr
+
+
 def test_a_part_that_nobody_answers_is_said(admin: FakeAdmin) -> None:
     admin.describe_quorum = _answers(BrokerNotAvailable("no controller"))
     finished = run("--out", "b.tar.gz")

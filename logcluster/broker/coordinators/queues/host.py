@@ -151,8 +151,10 @@ class LocalQueueStates:
         ]
         return sorted(listings), coverage
 
-    async def delete(self, group: str, topic_ids: Collection[TopicId] | None, *, timeout_ms: int) -> int:
-        """Forget what is kept here of a group's queues; returns in how many partitions there was something.
+    async def delete(
+        self, group: str, topic_ids: Collection[TopicId] | None, *, timeout_ms: int
+    ) -> tuple[int, Coverage]:
+        """Delete the state of a group's queues here. Returns the number of partitions, and the shards searched.
 
         Args:
             topic_ids: None: all.
@@ -173,7 +175,7 @@ class LocalQueueStates:
             if topic_ids is None or queue.topic_id in topic_ids:
                 await self._delete(queue, deadline_ms)
                 count += 1
-        return count
+        return count, coverage
 
     async def _delete(self, queue: QueuePartitionKey, deadline_ms: int) -> None:
         decide, leader_epoch, is_left = self._coordinator.delete, self._leader_epoch(queue), True

@@ -86,7 +86,7 @@ class World:
             KafkaBrokers(lambda: image, broker_id=1),
         ).served()
 
-    async def list_groups(self, *, timeout_ms: int) -> dict[str, GroupTopics]:
+    async def list_groups(self, *, wanted: str | None = None, timeout_ms: int) -> dict[str, GroupTopics]:
         assert timeout_ms > 0
         return {"g": GroupTopics({"jobs"}, has_workers=False)} if self.facts.partitions else {}
 

@@ -39,6 +39,10 @@ def diagnose(facts: QueueFacts, *, paused: bool) -> list[Finding]:
         name, error = next(iter(facts.failures.items()))
         title = f"The state of {count(len(facts.failures), 'partition')} is unknown"
         found.append(Finding("Partly unknown", "danger", title, f"The figures leave it out. `{name}`: {error.message}"))
+    if facts.offline_coordinator_count:
+        title = f"This page may be incomplete: {count(facts.offline_coordinator_count, 'coordinator')} offline"
+        text = "Partitions whose progress is stored in an offline partition of `__queue_state` are not shown."
+        found.append(Finding("Partly unknown", "danger", title, text))
     if paused:
         text = "No records are delivered until it is resumed. Workers can finish those that they hold."
         found.append(Finding("Paused", "warning", "This queue is paused", text))

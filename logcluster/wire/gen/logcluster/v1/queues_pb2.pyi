@@ -1175,18 +1175,24 @@ class DeleteQueueResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    COVERAGE_FIELD_NUMBER: _builtins.int
     partition_count: _builtins.int
     """The number of partitions whose state was deleted. If every broker returns 0, the queue did not
     exist.
     """
+    @_builtins.property
+    def coverage(self) -> _errors_pb2.ListCoverage:
+        """The shards that were searched. Ask all brokers again until their responses are complete."""
+
     def __init__(
         self,
         *,
         partition_count: _builtins.int = ...,
+        coverage: _errors_pb2.ListCoverage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition_count", b"partition_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coverage", b"coverage", "partition_count", b"partition_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
