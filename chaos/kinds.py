@@ -372,7 +372,9 @@ KINDS: Final[Mapping[str, Kind]] = {
     ),
     "bit-flip": Kind("one bit of a stored log is flipped while the broker is down", "bit-flip", _bit_flip),
     "corrupt-tails": Kind(
-        "all brokers lose power, its newest records are corrupted, and another stays down", "bit-flip", _corrupt_tails
+        "all brokers lose power; this one returns with corrupt log tails while an intact one is still down",
+        "bit-flip",
+        _corrupt_tails,
     ),
     "move": Kind("random partitions are moved off the broker", "resize", move_partitions, {"count": 3}),
     "client-kill": Kind(

@@ -324,7 +324,7 @@ class Replay:
 
 
 def read_replay(path: Path) -> Replay:
-    """Read a replay file.
+    """Read a replay file, or a regression file, which has one `finding` and no trace.
 
     Raises:
         OSError: it cannot be read.
@@ -339,9 +339,9 @@ def read_replay(path: Path) -> Replay:
             seed=int(document["seed"]),
             options=dict(document["options"]),
             plan=document["plan"],
-            findings=tuple(document["findings"]),
-            trace_hash=document["trace_hash"],
-            versions=dict(document["versions"]),
+            findings=tuple(document["findings"] if "findings" in document else [document["finding"]]),
+            trace_hash=document.get("trace_hash"),
+            versions=dict(document.get("versions", {})),
         )
     except (KeyError, TypeError) as error:
         raise ValueError(f"{path} is damaged: {error!r}") from error

@@ -150,9 +150,11 @@ def print_replay_verdict(replay: Replay, report: SeedReport) -> None:
     )
     if comparison["same_trace"]:
         _fact("hash", "the same as in the file")
+    elif replay.trace_hash is None:
+        _fact("hash", "the file has none")
     else:
         versions = ", ".join(f"{name} {version}" for name, version in replay.versions.items())
-        _fact("hash", f"differs from the file's ({replay.trace_hash or '-'}, written by {versions})")
+        _fact("hash", f"differs from the file's ({replay.trace_hash}, written by {versions})")
 
 
 def compare(replay: Replay, report: SeedReport) -> dict[str, bool]:

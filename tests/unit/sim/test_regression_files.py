@@ -11,6 +11,8 @@ import pytest
 
 from logcluster.sim.campaign import Job, Outcome, WorkerPool
 from logcluster.sim.regressions import Regression, load_regressions, run_regressions
+from logcluster.sim.regressions.regressions import DIRECTORY
+from logcluster.sim.report import read_replay
 
 REGRESSIONS = load_regressions()
 SLOW = {
@@ -49,6 +51,12 @@ def test_seed_that_failed_once_passes(pool: WorkerPool, regression: Regression) 
 
 def write(directory: Path, name: str, **changes: object) -> None:
     (directory / f"{name}.json").write_text(json.dumps(GOOD | changes))
+
+
+@pytest.mark.parametrize("regression", load_regressions(), ids=lambda regression: regression.name)
+def test_a_regression_file_can_be_replayed(regression: Regression) -> None:
+    replay = read_replay(DIRECTORY / f"{regression.name}.json")
+    assert (replay.seed, replay.plan, replay.findings) == (regression.seed, regression.plan, (regression.finding,))
 
 
 def test_files_are_read_in_the_order_of_their_names(tmp_path: Path) -> None:
