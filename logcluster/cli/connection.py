@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.command import Settings
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT_MS: Final = 5_000
 """Applies unless --timeout is given, so that an unreachable cluster is reported quickly."""
+DIAGNOSIS_TIMEOUT_MS: Final = 500
 
 
 def bootstrap_of(settings: Settings) -> str:
@@ -90,10 +91,22 @@ async def client_within(settings: Settings, *, pause_ms: int = 0) -> AsyncIterat
             async with asyncio.timeout_at(deadline):
                 yield client
         except TimeoutError as error:
+            problem = f"the command did not complete within {settings.timeout_ms / 1000:g} s"
             raise RequestTimedOut(
-                f"the command did not complete within {settings.timeout_ms / 1000:g} s",
+                "; ".join([problem, *await _offline_coordinators(client)]),
                 hint="run `logcluster doctor` to find the cause, or increase --timeout",
             ) from error
+
+
+async def _offline_coordinators(client: Client) -> Iterable[str]:
+    """A likely cause of a timeout, if the cluster tells it at once."""
+    from logcluster.model.errors import LogClusterError
+    from logcluster.overview.coordinators import offline_coordinators
+
+    with suppress(LogClusterError, TimeoutError):
+        async with asyncio.timeout(DIAGNOSIS_TIMEOUT_MS / 1000):
+            return offline_coordinators((await client.admin.list_topics(include_internal=True)).values()).values()
+    return ()
 
 
 def partition_row(topic: str, facts: PartitionFacts) -> dict[str, object]:

@@ -70,7 +70,9 @@ class DeadLetters:
         self._context = context
         self._surveys: dict[str, Survey] = {}
 
-    async def groups(self, *, topics: Collection[str] | None = None) -> builtins.list[DeadLetterListing]:
+    async def groups(
+        self, *, topics: Collection[str] | None = None, allow_partial: bool = False
+    ) -> builtins.list[DeadLetterListing]:
         """Return the dead-letter counts of every group, sorted by group and topic.
 
         The first call reads the dead-letter topics. Later calls on the same client read only what is new.
@@ -79,6 +81,8 @@ class DeadLetters:
             topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
                 dead-letter topics that are configured for queues. An SQS dead-letter queue, which several queues can
                 share, is listed under its own name.
+            allow_partial: Do not fail if a queue's coordinator is offline. A dead-letter topic that is configured only
+                for such a queue is then omitted, unless its name starts with `dlq.`.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
@@ -88,7 +92,9 @@ class DeadLetters:
         if topics is None:
             names = {name for name in await self._client.admin.list_topics() if name.startswith(DEAD_LETTER_TOPICS)}
             # The list omits topics that the caller may not see; asking for one by name raises the error.
-            groups = sorted({queue.group for queue in await self._client.admin.queues.list()})
+            groups = sorted(
+                {queue.group for queue in await self._client.admin.queues.list(allow_partial=allow_partial)}
+            )
             names.update(await fan_out(self._topic_of, groups, limit=_CONCURRENT_REQUESTS))
             self._surveys = {name: survey for name, survey in self._surveys.items() if name in names}
         else:

@@ -190,7 +190,7 @@ class CoordinatorNotAvailable(UnavailableError):
     retriable = True
     definite = True
     refresh_metadata = True
-    default_hint = "retry later; `logcluster partition ls` shows whether `__consumer_offsets` is online"
+    default_hint = "retry later; `logcluster cluster health` shows whether partitions of an internal topic are offline"
 
 
 class CoordinatorLoadInProgress(UnavailableError):

@@ -9,7 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__queue_state", "__timers"})
+COORDINATOR_TOPICS: Final[Mapping[str, str]] = {
+    "groups": "__consumer_offsets",
+    "transactions": "__transaction_state",
+    "queues": "__queue_state",
+    "schedules": "__timers",
+}
+INTERNAL_TOPICS: Final = frozenset(COORDINATOR_TOPICS.values())
 KAFKA_TOPICS: Final = frozenset({"__cluster_metadata", "__share_group_state"})
 """Kafka's own, which are not here: its tools would take a topic of this name for something else."""
 SCHEMAS_TOPIC: Final = "_schemas"

@@ -10,6 +10,7 @@ from logcluster.model.sizes import format_size
 from logcluster.overview import backlog_checks, cluster_checks
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
+from logcluster.overview.coordinators import qualify_partial
 from logcluster.overview.refresh import is_denial
 from logcluster.overview.scraped_metrics import TIERING_PROBLEMS
 from logcluster.overview.settings_checks import node_settings
@@ -66,7 +67,7 @@ def assess(
         checks.append(cluster_checks.moves(now.moves))
     if now.balance is not None and not now.balance.is_idle:
         checks.append(balance(now.balance))
-    return (*checks, *_backlog(now), *_unanswered(now))
+    return (*checks, *qualify_partial(_backlog(now), now.topics.values()), *_unanswered(now))
 
 
 def _quorum(before: Snapshot, now: Snapshot) -> list[Check]:

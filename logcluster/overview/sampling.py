@@ -17,6 +17,7 @@ from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.overview.backlog_sampling import BacklogSampler
 from logcluster.overview.broker_sampling import STATUS_TIMEOUT_MS_MAX, BrokerSampler
 from logcluster.overview.cluster_checks import names, needs_min_in_sync
+from logcluster.overview.coordinators import offline_coordinators
 from logcluster.overview.node_pages import NodePages
 from logcluster.overview.refresh import Fact, Rotation
 from logcluster.overview.scraped_metrics import END_OFFSET
@@ -241,6 +242,9 @@ class Sampler:
         groups, queues = (yield from backlog.groups()), (yield from backlog.queues())
         counts, errors = backlog.dead_letters.value, self._errors()
         is_all_hidden = counts is not None and bool(counts.hidden_topics) and not counts.listings
+        offline = {
+            kind: f"some may be missing, because {why}" for kind, why in offline_coordinators(topics.values()).items()
+        }
         balance = self._balance.current
         if balance is not None:
             self._balance_bytes_max = 0 if balance.is_idle else max(self._balance_bytes_max, balance.bytes_remaining)
@@ -256,9 +260,11 @@ class Sampler:
             logs=logs,
             min_in_sync={name: one.value for name, one in self._minimums.readings.items() if one.value is not None},
             groups=groups,
-            groups_error=_why_old(backlog.group_list, "the brokers have not listed their groups yet"),
+            groups_error=_why_old(backlog.group_list, "the brokers have not listed their groups yet")
+            or offline.get("groups"),
             queues=queues,
-            queues_error=_why_old(backlog.queue_list, "the brokers have not listed their queues yet"),
+            queues_error=_why_old(backlog.queue_list, "the brokers have not listed their queues yet")
+            or offline.get("queues"),
             dead_letters=None if counts is None or is_all_hidden else counts.listings,
             dead_letters_hidden=frozenset() if counts is None else counts.hidden_groups,
             dead_letter_queues={} if counts is None else counts.cloud_queues,

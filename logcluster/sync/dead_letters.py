@@ -15,7 +15,9 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
 
     _target: _DeadLetters
 
-    def groups(self, *, topics: Collection[str] | None = None) -> builtins.list[DeadLetterListing]:
+    def groups(
+        self, *, topics: Collection[str] | None = None, allow_partial: bool = False
+    ) -> builtins.list[DeadLetterListing]:
         """Return the dead-letter counts of every group, sorted by group and topic.
 
         The first call reads the dead-letter topics. Later calls on the same client read only what is new.
@@ -24,13 +26,15 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
             topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
                 dead-letter topics that are configured for queues. An SQS dead-letter queue, which several queues can
                 share, is listed under its own name.
+            allow_partial: Do not fail if a queue's coordinator is offline. A dead-letter topic that is configured only
+                for such a queue is then omitted, unless its name starts with `dlq.`.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
             GroupAuthorizationFailed: The caller may not describe the group of an SQS dead-letter queue.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.groups(topics=topics))
+        return self._wait(self._target.groups(topics=topics, allow_partial=allow_partial))
 
     def read(self, group: str, *, where: Where | None = None, topic: str | None = None) -> Iterator[DeadLetter]:
         """Iterate over the undecided dead letters of a group, oldest first within each partition.

@@ -79,7 +79,7 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Raises:
             QueueNotFound: No worker of the group has received records from the topic or partition.
             UnknownTopicOrPartition: The topic or partition does not exist.
-            CoordinatorNotAvailable: A coordinator is offline, and no `partition` was given.
+            CoordinatorNotAvailable: The coordinator of a partition is offline.
         """
         return self._wait(self._target.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit))
 

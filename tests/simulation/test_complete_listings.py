@@ -97,7 +97,7 @@ def test_an_offline_partition_fails_a_list_unless_it_may_be_partial():
                 CoordinatorNotAvailable, match=r"cannot list all .*: partitions? [\d, ]+ of __"
             ) as raised:
                 await listed(client, kind)
-            assert "--allow-partial" in raised.value.hint
+            assert "topic describe __" in raised.value.hint
             began_ms = world.now_ms
             assert set() < set(await listed(client, kind, allow_partial=True)) < set(NAMES)
             assert world.now_ms - began_ms < 1_000
@@ -200,5 +200,53 @@ def test_a_share_group_with_an_offline_coordinator_is_not_reported_as_absent():
         with pytest.raises(CoordinatorNotAvailable):
             await all_queues(world).delete(there, timeout_ms=5_000)
         assert await listed(client, "queues", allow_partial=True) == reachable
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_requests_for_a_partition_with_offline_state_are_refused_and_harm_no_other():
+    async def script(world, client):
+        queues = client.admin.queues
+        await spread_queue(client)
+        await world.nodes[2].stop()
+        before = await queues.describe("wide")
+        offline = min(set(range(8)) - {one.partition for one in before.partitions})
+
+        with pytest.raises(CoordinatorNotAvailable, match=r"__queue_state-\d has no leader"):
+            await queues.reset("wide", "wide", offline, 0)
+        with pytest.raises(CoordinatorNotAvailable, match=r"__queue_state-\d has no leader"):
+            await queues.decide("wide", "wide", offline, 1, decision="drop")
+        began_ms = world.now_ms
+        after = await queues.describe("wide")
+        assert (after.depth, after.failures) == (before.depth, {}) and world.now_ms - began_ms < 1_000
+
+        world.nodes[2].start()
+        await world.wait(lambda: world.nodes[2].is_active, timeout_ms=20_000, what="the restart")
+        assert await queues.purge("wide") == 8, "the refused requests took no effect later"
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_what_is_online_can_be_administered_during_an_outage():
+    async def script(world, client):
+        admin = client.admin
+        await spread_queue(client)
+        await admin.create_topic("kept", partitions=1, replication_factor=3)
+        await world.nodes[2].stop()
+        topics = await admin.list_topics()
+        name = next(
+            name
+            for name in await listed(client, "queues", allow_partial=True)
+            if name in NAMES and topics[name].partitions[0].leader_id is not None
+        )
+        await admin.queues.peek(f"queue-{name}", name)
+        await admin.queues.purge(f"queue-{name}", name)
+        assert await queued_topics(admin, f"queue-{name}", allow_partial=True) == {name}
+        assert await client.dead_letters.groups(allow_partial=True) == []
+
+        began_ms = world.now_ms
+        plan = await admin.empty_topic("kept", dry_run=True)
+        assert (plan.groups, plan.queues) == (None, None)
+        assert world.now_ms - began_ms < 4_000, "the command line allows one request timeout in all"
 
     play(script, brokers=3, replicas=1)

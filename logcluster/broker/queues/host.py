@@ -279,9 +279,18 @@ class LocalQueues:
         if start_offset < 0:
             raise InvalidRequest(f"the start offset of a queue must not be negative, got {start_offset}")
         leadership = self.leadership(item)
+        self.check_state_available(group, leadership)
         queue = self.group(group).reset(leadership, start_offset)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.keep()
+
+    def check_state_available(self, group: str, leadership: Leadership) -> None:
+        """Refuse an operator's request that could only time out, and whose change would take effect much later.
+
+        Raises:
+            CoordinatorNotAvailable: the partition that stores the queue's state is offline.
+        """
+        self._environment.states.check_available(QueuePartitionKey(group, *leadership.replica.topic_id_partition))
 
     async def groups_of(self, leadership: Leadership, *, timeout_ms: int) -> list[str]:
         """Groups that have a queue in a partition, awake or not.

@@ -87,7 +87,8 @@ class QueueInspector:
 
         async def describe(leadership: Leadership) -> None:
             async with gate:
-                described = await self._describe(group, leadership, timeout_ms=timeout_ms)
+                # A partition that does not load must not make the whole response late.
+                described = await self._describe(group, leadership, timeout_ms=timeout_ms // 2)
             if described is not None:
                 found.append(described)
 
@@ -100,7 +101,7 @@ class QueueInspector:
     async def _describe(self, group: str, leadership: Leadership, *, timeout_ms: int) -> DescribedPartition | None:
         replica = leadership.replica
         try:
-            queue = await self._queues.existing(group, leadership, timeout_ms=timeout_ms)
+            queue = await self._existing(group, leadership, timeout_ms=timeout_ms)
             if queue is None:
                 return None
             core = await queue.require_core(timeout_ms=timeout_ms)
@@ -163,7 +164,7 @@ class QueueInspector:
             RequestTimedOut: it may be decided.
         Cancellation: it may be decided.
         """
-        queue = await self._find(group, item, timeout_ms=timeout_ms)
+        queue = await self._find_to_change(group, item, timeout_ms=timeout_ms)
         await queue.require_core(timeout_ms=timeout_ms)
         kept: asyncio.Future[list[Refusal]] = asyncio.get_running_loop().create_future()
 
@@ -186,7 +187,7 @@ class QueueInspector:
         self, group: str, item: NamesPartition, checksums: Mapping[int, int], *, timeout_ms: int
     ) -> list[Refusal]:
         """Deliver finished records again; see `requeueing.requeue`. Raises and cancellation: as `decide`."""
-        queue = await self._find(group, item, timeout_ms=timeout_ms)
+        queue = await self._find_to_change(group, item, timeout_ms=timeout_ms)
         core = await queue.require_core(timeout_ms=timeout_ms)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
@@ -198,11 +199,21 @@ class QueueInspector:
 
     async def purge(self, group: str, item: NamesPartition, *, timeout_ms: int) -> int:
         """As `LocalQueues.purge`, but raises QueueNotFound instead of creating a queue."""
-        await self._find(group, item, timeout_ms=timeout_ms)
+        await self._find_to_change(group, item, timeout_ms=timeout_ms)
         return await self._queues.purge(group, item, timeout_ms=timeout_ms)
 
+    async def _existing(self, group: str, leadership: Leadership, *, timeout_ms: int) -> QueuePartitionDriver | None:
+        loaded = self._queues.loaded(group, leadership)
+        if loaded is None or loaded.core is None:
+            self._queues.check_state_available(group, leadership)
+        return await self._queues.existing(group, leadership, timeout_ms=timeout_ms)
+
+    async def _find_to_change(self, group: str, item: NamesPartition, *, timeout_ms: int) -> QueuePartitionDriver:
+        self._queues.check_state_available(group, self._queues.leadership(item))
+        return await self._find(group, item, timeout_ms=timeout_ms)
+
     async def _find(self, group: str, item: NamesPartition, *, timeout_ms: int) -> QueuePartitionDriver:
-        queue = await self._queues.existing(group, self._queues.leadership(item), timeout_ms=timeout_ms)
+        queue = await self._existing(group, self._queues.leadership(item), timeout_ms=timeout_ms)
         if queue is None:
             raise QueueNotFound(group=group, topic=item.topic, partition=item.partition)
         return queue

@@ -52,6 +52,10 @@ class QueueStates(Protocol):
         """The progress of a queue that any broker may lead."""
         ...
 
+    def check_available(self, queue: QueuePartitionKey) -> None:
+        """Raises CoordinatorNotAvailable if the queue's state is known to be offline."""
+        ...
+
 
 class StateWriter:
     """Writes the state of one queue partition.

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.output import note
-from logcluster.model.errors import GroupIdNotFound, LogClusterError, QueueNotFound
+from logcluster.model.errors import CoordinatorNotAvailable, GroupIdNotFound, LogClusterError, QueueNotFound
+from logcluster.overview.coordinators import offline_coordinators
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -40,6 +41,26 @@ async def note_hidden(client: Client, plural: str) -> None:
         caller = await client.admin.who_am_i()
         if caller.rights_apply and not caller.is_super:
             note(f"note: only {plural} that {caller.principal} may describe are listed")
+
+
+@asynccontextmanager
+async def explaining_offline(client: Client, kind: str, *, allow_partial: bool) -> AsyncIterator[None]:
+    """Offer --allow-partial if the block's list needs it, and note what a partial list leaves out.
+
+    Args:
+        kind: a key of `COORDINATOR_TOPICS`.
+    """
+    try:
+        yield
+    except CoordinatorNotAvailable as error:
+        if not allow_partial:
+            error.hint = f"{error.hint}; to list the rest, add --allow-partial"
+        raise
+    if allow_partial:
+        async with _best_effort():
+            topics = await client.admin.list_topics(include_internal=True)
+            if why := offline_coordinators(topics.values()).get(kind):
+                note(f"note: the list may be incomplete, because {why}")
 
 
 async def note_standby(client: Client) -> None:

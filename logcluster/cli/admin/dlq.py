@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from logcluster.cli.admin.absence import note_hidden, note_standby, note_unknown_source
+from logcluster.cli.admin.absence import (
+    AllowPartialOption,
+    explaining_offline,
+    note_hidden,
+    note_standby,
+    note_unknown_source,
+)
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
@@ -48,14 +54,14 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmat
 
 
 @command(letters, "ls", example="logcluster dlq ls\nlogcluster dlq ls -o json")
-async def ls(settings: Settings) -> None:
+async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> None:
     """List the groups that have dead letters.
 
     UNDECIDED-COUNT is the number of dead letters that have been neither redriven nor purged. The command reads all dead
     letters to count them. An SQS dead-letter queue is listed under its own name; `queue peek` shows its messages.
     """
-    async with open_client(settings) as client:
-        found = await client.dead_letters.groups()
+    async with open_client(settings) as client, explaining_offline(client, "queues", allow_partial=allow_partial):
+        found = await client.dead_letters.groups(allow_partial=allow_partial)
         await note_hidden(client, "dead-letter topics")
     print_rows(settings, [_listing(listing, is_json=settings.is_json) for listing in found], LIST_COLUMNS)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.absence import AllowPartialOption, naming_other_kind, note_hidden
+from logcluster.cli.admin.absence import AllowPartialOption, explaining_offline, naming_other_kind, note_hidden
 from logcluster.cli.admin.group_reset import check_reset_offset, plain_offset, reset_point, reset_topics
 from logcluster.cli.admin.group_text import (
     CHANGE_COLUMNS,
@@ -99,7 +99,7 @@ async def ls(
 
     Includes the groups of Kafka clients; KIND shows the group protocol.
     """
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, explaining_offline(client, "groups", allow_partial=allow_partial):
         found = await client.admin.groups.list(
             states=[state.value for state in states or ()], allow_partial=allow_partial
         )

@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from logcluster.cli.admin.absence import AllowPartialOption, naming_other_kind, note_hidden, note_standby
+from logcluster.cli.admin.absence import (
+    AllowPartialOption,
+    explaining_offline,
+    naming_other_kind,
+    note_hidden,
+    note_standby,
+)
 from logcluster.cli.admin.group import YesOption, interval
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
@@ -68,7 +74,7 @@ OffsetsArgument = Annotated[
 @command(queues, "ls", example="logcluster queue ls\nlogcluster queue ls -o json")
 async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> None:
     """List the queues by group and topic."""
-    async with client_within(settings) as client:
+    async with client_within(settings) as client, explaining_offline(client, "queues", allow_partial=allow_partial):
         found = await client.admin.queues.list(allow_partial=allow_partial)
         if not found:
             await note_hidden(client, "queues")

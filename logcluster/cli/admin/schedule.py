@@ -187,8 +187,13 @@ async def cancel(
     Stops with exit code 1 at the first record that has been delivered or is being delivered.
     """
     async with client_within(settings) as client:
-        for schedule_id in schedule_ids:
-            await client.admin.schedules.cancel(schedule_id)
+        for count, schedule_id in enumerate(schedule_ids):
+            try:
+                await client.admin.schedules.cancel(schedule_id)
+            except BaseException:  # also a timeout, which arrives as a cancellation
+                if count:
+                    note(f"note: cancelled {count_text(count, 'record')}, and stopped at {schedule_id}")
+                raise
     done(settings, {"cancelled": schedule_ids}, f"cancelled {count_text(len(schedule_ids), 'record')}")
 
 

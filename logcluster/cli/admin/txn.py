@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.absence import AllowPartialOption, note_hidden
+from logcluster.cli.admin.absence import AllowPartialOption, explaining_offline, note_hidden
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.connection import client_within
@@ -67,12 +67,18 @@ async def ls(
     if prepared:
         if states:
             raise typer.BadParameter("--state and --prepared cannot be combined")
-        async with client_within(settings) as client:
+        async with (
+            client_within(settings) as client,
+            explaining_offline(client, "transactions", allow_partial=allow_partial),
+        ):
             undecided = await client.admin.transactions.prepared(allow_partial=allow_partial)
         rows = [prepared_json(facts) if settings.is_json else prepared_text(facts) for facts in undecided]
         print_rows(settings, rows, PREPARED_COLUMNS)
         return
-    async with client_within(settings) as client:
+    async with (
+        client_within(settings) as client,
+        explaining_offline(client, "transactions", allow_partial=allow_partial),
+    ):
         found = await client.admin.transactions.list(
             states=[state.value for state in states or ()], allow_partial=allow_partial
         )

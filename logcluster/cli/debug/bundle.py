@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.cli.debug.redact import redact, redact_log
 from logcluster.model.errors import LogClusterError
+from logcluster.overview.coordinators import offline_coordinators
 from logcluster.runtime.build import running_build
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.interpreter import running_interpreter
@@ -50,11 +51,6 @@ OF_CLUSTER: Final = (
     "settings.json",
 )
 OF_GROUPS: Final = ("groups.json", "queues.json")
-STORED_IN: Final = {
-    "transactions.json": "__transaction_state",
-    "groups.json": "__consumer_offsets",
-    "queues.json": "__queue_state",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +118,7 @@ async def _partial_lists(client: Client) -> set[str]:
         topics = await client.admin.list_topics(include_internal=True)
     except LogClusterError:
         return set()  # reported for metadata.json
-    offline = {name for name, topic in topics.items() if any(one.leader_id is None for one in topic.partitions)}
-    return {file for file, topic in STORED_IN.items() if topic in offline}
+    return {f"{kind}.json" for kind in offline_coordinators(topics.values())}
 
 
 def unreachable_parts(error: LogClusterError, *, has_groups: bool) -> list[Part]:

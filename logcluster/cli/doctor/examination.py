@@ -55,6 +55,7 @@ from logcluster.overview.cluster_checks import (
     voters_apart,
     warned,
 )
+from logcluster.overview.coordinators import qualify_partial
 from logcluster.overview.tiered_leaders import describe_leaders
 from logcluster.runtime.scope import TaskScope
 
@@ -138,7 +139,7 @@ class Examination:
             visible.append(await self._standby(asked[0], read_only_count))
         visible.append(await self._transactions(brokers))
         visible += await self._all([self._work(asked[0], question) for question in QUESTIONS])
-        return results + [self._qualified(check) for check in visible]
+        return results + [self._qualified(check) for check in qualify_partial(visible, newest.topics)]
 
     def _qualified(self, check: Check) -> Check:
         """Brokers omit the topics, groups and transactions that the caller may not describe."""

@@ -368,7 +368,10 @@ class Admin:
             UnknownTopicOrPartition: The topic or a partition does not exist.
             InvalidRequest: `plan` is for another topic, even one of the same name, or is combined with `partitions`.
         """
-        return await emptying.empty_topic(self, topic, partitions=partitions, dry_run=dry_run, plan=plan)
+        survey_ms = self._context.options.request_timeout_ms // 2
+        return await emptying.empty_topic(
+            self, topic, partitions=partitions, dry_run=dry_run, plan=plan, survey_ms=survey_ms
+        )
 
     async def list_offsets(
         self, topic: str, point: Point = "latest", *, isolation: str = "read_uncommitted"

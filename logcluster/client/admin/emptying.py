@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -19,6 +20,7 @@ from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import SCHEMAS_TOPIC, is_internal
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.runtime.fan_out import fan_out
+from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
     from logcluster.client.admin.cluster import Admin
@@ -76,9 +78,15 @@ class EmptiedTopic:
 
 
 async def empty_topic(
-    admin: Admin, topic: str, *, partitions: Iterable[int] | None, dry_run: bool, plan: EmptiedTopic | None
+    admin: Admin,
+    topic: str,
+    *,
+    partitions: Iterable[int] | None,
+    dry_run: bool,
+    plan: EmptiedTopic | None,
+    survey_ms: int,
 ) -> EmptiedTopic:
-    """See `Admin.empty_topic`."""
+    """See `Admin.empty_topic`. `survey_ms` limits the search for affected groups, queues and schedules."""
     if is_internal(topic):
         raise InvalidTopic(f"topic {topic!r} holds the cluster's own state and cannot be emptied", hint="")
     if topic == SCHEMAS_TOPIC:
@@ -87,7 +95,7 @@ async def empty_topic(
             hint="delete single subjects through the registry instead",
         )
     if plan is None:
-        plan = await _plan(admin, topic, partitions)
+        plan = await _plan(admin, topic, partitions, survey_ms)
     elif partitions is not None or plan.topic != topic:
         raise InvalidRequest(f"the plan already selects the partitions of topic {plan.topic!r}", hint="")
     elif (await admin.describe_topic(topic)).topic_id != plan.topic_id:
@@ -101,7 +109,7 @@ async def empty_topic(
     return plan
 
 
-async def _plan(admin: Admin, topic: str, partitions: Iterable[int] | None) -> EmptiedTopic:
+async def _plan(admin: Admin, topic: str, partitions: Iterable[int] | None, survey_ms: int) -> EmptiedTopic:
     facts = await admin.describe_topic(topic)
     existing = range(len(facts.partitions))
     numbers = list(existing if partitions is None else dict.fromkeys(partitions))
@@ -123,10 +131,13 @@ async def _plan(admin: Admin, topic: str, partitions: Iterable[int] | None) -> E
             EmptiedPartition(partition=number, start_offset=starts[number], before_offset=before, kept_count=kept_count)
         )
     config = await _unless_refused(admin.describe_config(topic))
-    queues = await _unless_refused(admin.queues.list())
-    delayed = await _unless_refused(admin.schedules.count(topic))
     sees_all = await _unless_refused(_lists_all_groups(admin))
-    behind, is_complete = await _unless_refused(_groups_behind(admin, topic, ranges)) or ({}, False)
+    # These only inform, so offline coordinators must not use up the time that the deletion needs.
+    async with TaskScope("empty-topic") as scope:
+        listing = scope.spawn(_unless_refused(admin.queues.list(), survey_ms), name="queues")
+        counting = scope.spawn(_unless_refused(admin.schedules.count(topic), survey_ms), name="schedules")
+        behind, is_complete = await _unless_refused(_groups_behind(admin, topic, ranges), survey_ms) or ({}, False)
+        queues, delayed = await listing, await counting
     visible_queues = tuple(sorted({one.group for one in queues or () if one.topic == topic}))
     return EmptiedTopic(
         topic=topic,
@@ -141,11 +152,12 @@ async def _plan(admin: Admin, topic: str, partitions: Iterable[int] | None) -> E
     )
 
 
-async def _unless_refused(call: Awaitable[Found]) -> Found | None:
+async def _unless_refused(call: Awaitable[Found], timeout_ms: int | None = None) -> Found | None:
     """The right to delete records does not include the right to see everything around them."""
     try:
-        return await call
-    except LogClusterError:
+        async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+            return await call
+    except (LogClusterError, TimeoutError):
         return None
 
 

@@ -18,6 +18,20 @@ from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 _ATTEMPT_MS: Final = 5_000
 
 
+def retry_rule(context: Context) -> Callable[[LogClusterError], bool]:
+    """Which errors a call that starts now retries.
+
+    It waits only half of its time for a coordinator, so that the caller gets this reason and not a timeout.
+    """
+    patience_ends_ms = context.clock.monotonic_ms() + context.options.request_timeout_ms // 2
+
+    def is_worth_it(error: LogClusterError) -> bool:
+        is_late = context.clock.monotonic_ms() >= patience_ends_ms
+        return error.retriable and not (is_late and isinstance(error, CoordinatorNotAvailable))
+
+    return is_worth_it
+
+
 async def ask_every_broker(
     context: Context,
     method: Callable[[Stubs], Callable[..., Awaitable[Any]]],
@@ -83,11 +97,4 @@ async def ask_every_coordinator(
     def check(answers: Sequence[Any]) -> None:
         check_complete([coverage_of(answer) for answer in answers], what=what, allow_partial=allow_partial)
 
-    # Stop early for a missing coordinator, so that the caller gets this reason and not a timeout.
-    patience_ends_ms = context.clock.monotonic_ms() + context.options.request_timeout_ms // 2
-
-    def is_worth_it(error: LogClusterError) -> bool:
-        is_late = context.clock.monotonic_ms() >= patience_ends_ms
-        return error.retriable and not (is_late and isinstance(error, CoordinatorNotAvailable))
-
-    return await ask_every_broker(context, method, request, check=check, is_worth_it=is_worth_it)
+    return await ask_every_broker(context, method, request, check=check, is_worth_it=retry_rule(context))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
 from logcluster.client.admin.calls import AdminCalls
-from logcluster.client.admin.listings import ask_every_broker, ask_every_coordinator
+from logcluster.client.admin.listings import ask_every_broker, ask_every_coordinator, retry_rule
 from logcluster.client.admin.queue_descriptions import (
     DECISIONS,
     Decision,
@@ -24,6 +24,7 @@ from logcluster.client.admin.queue_descriptions import (
     partition_facts,
     queued_record,
 )
+from logcluster.client.admin.topics import find_topic
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
@@ -206,14 +207,14 @@ class QueueAdmin:
         Raises:
             QueueNotFound: No worker of the group has received records from the topic or partition.
             UnknownTopicOrPartition: The topic or partition does not exist.
-            CoordinatorNotAvailable: A coordinator is offline, and no `partition` was given.
+            CoordinatorNotAvailable: The coordinator of a partition is offline.
         """
         if limit < 1 or from_offset < 0:
             raise InvalidRequest(
                 f"`limit` must be at least 1 and `from_offset` at least 0, not {limit} and {from_offset}"
             )
         if partition is None:
-            queues = (await self._of(group, (topic,))).queues
+            queues = (await self._whole(group, (topic,))).queues
             partitions = [number for queue in queues for number in queue.partitions]
         else:
             partitions = [partition]
@@ -319,7 +320,7 @@ class QueueAdmin:
         Cancellation:
             Some partitions may have been purged.
         """
-        queues, hidden_count, _ = await self._of(group, topics)
+        queues, hidden_count, _ = await self._whole(group, topics)
         if hidden_count:
             raise TopicAuthorizationFailed(
                 f"group {group!r} also uses topics that you are not authorized to describe",
@@ -386,6 +387,18 @@ class QueueAdmin:
             self._context, lambda stubs: stubs.queues.DeleteQueue, request, what="queues", allow_partial=False
         )
 
+    async def _whole(self, group: str, topics: Collection[str]) -> _Listed:
+        """As `_of`, but offline coordinators do not matter if every partition of the named topics is found."""
+        listed = await self._of(group, topics, allow_partial=True)
+        if not listed.offline_coordinator_count:
+            return listed
+        counts = {queue.topic: len(queue.partitions) for queue in listed.queues}
+        # Not from the cache, which may lack partitions that were added recently.
+        found = [await find_topic(AdminCalls(self._context), topic) for topic in topics]
+        if found and all(facts is not None and counts.get(facts.name) == len(facts.partitions) for facts in found):
+            return listed
+        return await self._of(group, topics)
+
     async def _of(self, group: str, topics: Collection[str], *, allow_partial: bool = False) -> _Listed:
         """The group's queues, at least one.
 
@@ -421,7 +434,7 @@ class QueueAdmin:
         on_failure: Callable[[LogClusterError], None] | None = None,
         is_idempotent: bool = True,
     ) -> Any:
-        context = self._context
+        context, is_retried = self._context, retry_rule(self._context)
         await context.metadata.topic(topic)
 
         async def attempt(left_ms: int) -> Any:
@@ -447,7 +460,7 @@ class QueueAdmin:
             policy=context.policy,
             timeout_ms=context.options.request_timeout_ms,
             on_failure=failed,
-            is_worth_it=lambda error: error.retriable and (is_idempotent or error.definite),
+            is_worth_it=lambda error: is_retried(error) and (is_idempotent or error.definite),
         )
 
 

@@ -8,13 +8,17 @@ from logcluster.client.admin.cluster import Admin
 from logcluster.model.errors import GroupIdNotFound, QueueNotFound
 
 
-async def queued_topics(admin: Admin, group: str) -> set[str]:
-    """The topics on which the group has a queue. Raises an authorization error if the group is hidden."""
+async def queued_topics(admin: Admin, group: str, *, allow_partial: bool = False) -> set[str]:
+    """The topics on which the group has a queue. Raises an authorization error if the group is hidden.
+
+    Args:
+        allow_partial: whether some of them suffice while a coordinator is offline. An empty result is complete.
+    """
     try:
         facts = await admin.queues.describe(group)
     except QueueNotFound:
         return set()
-    if facts.offline_coordinator_count:
+    if facts.offline_coordinator_count and not allow_partial:
         return {queue.topic for queue in await admin.queues.list() if queue.group == group}  # waits for all, or raises
     return {partition.topic for partition in facts.partitions} | {name.topic for name in facts.failures}
 

@@ -32,6 +32,7 @@ class RedriveTargets:
         self._named_topic = named_topic
         self._only_group = only_group
         self._read_topics: set[str] | None = None
+        self._are_topics_complete = False
         self._start_offsets: dict[str, list[int]] = {}
         self._partition_counts: dict[str, int | None] = {}
 
@@ -44,10 +45,10 @@ class RedriveTargets:
         if history.partition >= partition_count:
             return f"{topic}-{history.partition} does not exist"
         if not self._only_group:
-            if topic == self._named_topic or topic in await self._topics_of_group():
+            if topic == self._named_topic or await self._reads(topic):
                 return None
             return f"group {group!r} does not read topic {topic!r}; to send them anyway, add `--where topic={topic}`"
-        if topic not in await self._topics_of_group():
+        if not await self._reads(topic):
             return f"group {group!r} has no queue on topic {topic!r}; for a consumer group, use `--to TOPIC`"
         if topic not in self._start_offsets:
             self._start_offsets[topic] = await self._admin.list_offsets(topic, "earliest")
@@ -64,9 +65,13 @@ class RedriveTargets:
                 self._partition_counts[topic] = 0
         return self._partition_counts[topic]
 
-    async def _topics_of_group(self) -> set[str]:
+    async def _reads(self, topic: str) -> bool:
+        """Whether the group reads the topic. Only a negative answer needs all coordinators."""
         if self._read_topics is None:
-            self._read_topics = await queued_topics(self._admin, self._group)
+            self._read_topics = await queued_topics(self._admin, self._group, allow_partial=True)
+        if topic not in self._read_topics and not self._are_topics_complete:
+            self._read_topics |= await queued_topics(self._admin, self._group)
             if not self._only_group:
                 self._read_topics |= await committed_topics(self._admin, self._group)
-        return self._read_topics
+            self._are_topics_complete = True
+        return topic in self._read_topics

@@ -56,7 +56,6 @@ def check_complete(coverages: Collection[Coverage], *, what: str, allow_partial:
             subject = f"partition {numbers} of {newest.topic} has"
         raise CoordinatorNotAvailable(
             f"cannot list all {what}: {subject} no coordinator",
-            hint=f"`logcluster topic describe {newest.topic}` shows the brokers to start; "
-            "to list the rest, pass --allow-partial to `ls`, or allow_partial=True in Python",
+            hint=f"`logcluster topic describe {newest.topic}` shows the brokers to start",
             topic=newest.topic,
         )

@@ -93,6 +93,9 @@ class Keeper:
         if failure is not None:
             raise failure
 
+    def check_available(self, queue: QueuePartitionKey) -> None:
+        pass
+
     async def groups_of(self, topic_id: TopicId, partition: int, *, timeout_ms: int) -> list[str]:
         return [queue.group for queue in self.kept if queue[1:] == (topic_id, partition)]
 

@@ -34,7 +34,7 @@ class FakeLetters:
         self.other_groups = {}
         self.left = {"old-0 does not exist": 2}
 
-    async def groups(self) -> list[DeadLetterListing]:
+    async def groups(self, *, allow_partial: bool) -> list[DeadLetterListing]:
         return [
             DeadLetterListing(group="idle", topic="dlq.idle", undecided_count=0, settled_count=9, oldest_ms=None),
             DeadLetterListing(

@@ -268,8 +268,8 @@ async def _attempt_until(
             raise
         raise NotReady(
             f"no consistent cut could be taken within {timeout_ms / 1000:g} s: {error.message}",
-            hint="every partition needs a leader; check with `logcluster cluster health`, and meanwhile back up the "
-            "healthy topics with `logcluster backup create LOCATION --topic NAME`",
+            hint="every partition needs a leader; check with `logcluster cluster health`; if the internal topics are "
+            "online, back up the healthy topics with `logcluster backup create LOCATION --topic NAME`",
         ) from error
 
 

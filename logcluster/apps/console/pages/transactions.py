@@ -18,6 +18,7 @@ from logcluster.model.errors import (
     TransactionalIdAuthorizationFailed,
 )
 from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.overview.coordinators import offline_coordinators
 from logcluster.runtime.fan_out import fan_out
 
 OPEN_STATES: Final = ("ongoing", "committing", "aborting")
@@ -32,9 +33,12 @@ routes = Routes()
 @routes.get("/transactions")
 async def transactions(ctx: Context) -> Response:
     admin, wanted = ctx.client.admin.transactions, ctx.query.text("q").casefold()
+    # The lists may be partial only if the page can say so.
+    topics = (await ctx.attempt(ctx.client.admin.list_topics(include_internal=True))).value or {}
+    offline = offline_coordinators(topics.values()).get("transactions")
     async with ctx.sections() as scope:
-        preparing = scope.spawn(ctx.attempt(admin.prepared()), name="prepared")
-        listed = await ctx.attempt(admin.list(states=OPEN_STATES))
+        preparing = scope.spawn(ctx.attempt(admin.prepared(allow_partial=bool(offline))), name="prepared")
+        listed = await ctx.attempt(admin.list(states=OPEN_STATES, allow_partial=bool(offline)))
         prepared = await preparing
     matching = [one for one in listed.value or () if wanted in one.transactional_id.casefold()]
     page = page_of(sorted(matching, key=lambda one: -(one.open_ms or 0)), ctx.query, size=ROWS_PER_PAGE)
@@ -52,6 +56,7 @@ async def transactions(ctx: Context) -> Response:
         "transactions/list.html",
         page=page,
         error=listed.error,
+        offline=offline,
         described=described,
         prepared=prepared_page,
         prepared_error=prepared.error,

@@ -196,6 +196,11 @@ class QueueStates:
 
         return await self._call(name_of(queue), local, remote, timeout_ms=timeout_ms)
 
+    def check_available(self, queue: QueuePartitionKey) -> None:
+        """Raises CoordinatorNotAvailable if the shard of a queue has no leader in this broker's metadata."""
+        if self._topic.exists:
+            self._topic.coordinator_of(name_of(queue))
+
     async def _call(
         self,
         name: str,

@@ -141,7 +141,7 @@ async def _ways_back(ctx: Context, scan: Scan, choice: Choice) -> dict[Way, Outl
         return None if may_write else f"you lack the write permission on topic {topic!r}"
 
     outlooks: dict[Way, Outlook] = {}
-    if await queued_topics(ctx.client.admin, choice.group):
+    if await queued_topics(ctx.client.admin, choice.group, allow_partial=True):
         outlooks["group"] = await outlook_of_return(ctx.client, choice, only_group=True, missing_right=to_requeue)
         await subtract_deleted(ctx.client, ctx.clock, scan, choice, outlooks["group"])
     outlooks["everyone"] = await outlook_of_return(ctx.client, choice, only_group=False, missing_right=to_copy)
