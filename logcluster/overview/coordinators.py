@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from logcluster.model.internal_topics import COORDINATOR_TOPICS
-from logcluster.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, names, warned
+from logcluster.overview.cluster_checks import Check, Status, names, not_checked
 
 if TYPE_CHECKING:
     from logcluster.client.metadata_cache import TopicFacts
@@ -33,6 +33,6 @@ def qualify_partial(checks: Iterable[Check], topics: Iterable[TopicFacts]) -> li
         reason = offline.get(check.name.partition("-")[0])
         if reason is None or check.status is not Status.OK:
             return check
-        return warned(check.name, check.subject, f"checked only in part: {reason}", FIX_OTHERS_FIRST)
+        return not_checked(check.name, reason)
 
     return [qualify(check) for check in checks]
