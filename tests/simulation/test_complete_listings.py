@@ -14,6 +14,8 @@ from logcluster.client.admin.topic_readers import queued_topics
 from logcluster.client.context import ClientOptions
 from logcluster.model.errors import CoordinatorNotAvailable, QueueNotFound
 from logcluster.node.queues import Queues
+from logcluster.overview.sampling import Sampler
+from logcluster.overview.view import compare_snapshots
 from logcluster.sim.world import World, WorldOptions
 
 NAMES = [f"name-{number}" for number in range(8)]
@@ -248,5 +250,25 @@ def test_what_is_online_can_be_administered_during_an_outage():
         plan = await admin.empty_topic("kept", dry_run=True)
         assert (plan.groups, plan.queues) == (None, None)
         assert world.now_ms - began_ms < 4_000, "the command line allows one request timeout in all"
+
+    play(script, brokers=3, replicas=1)
+
+
+class NoPages:
+    async def fetch(self, *_):
+        raise OSError("simulated nodes have no HTTP server")
+
+
+def test_an_overview_says_that_it_is_partial():
+    async def script(world, client):
+        await world.nodes[2].stop()
+        async with Sampler(client, world.driver.clock, timeout_ms=2_000, pages=NoPages()) as sampler:
+            before = await sampler.sample()
+            await asyncio.sleep(2)
+            view = compare_snapshots(before, await sampler.sample())
+        assert view.groups and "__consumer_offsets-" in view.groups_error
+        assert view.queues and "__queue_state-" in view.queues_error
+        checks = {check.name: check.found for check in view.checks}
+        assert checks["transactions"].startswith("not checked: __transaction_state-")
 
     play(script, brokers=3, replicas=1)

@@ -117,6 +117,7 @@ def test_cancelling_stops_at_what_has_come(schedules: FakeSchedules) -> None:
     result = run("cancel", "a", "gone", "b")
     assert result.exit_code == 1
     assert schedules.cancelled == ["a"]
+    assert "cancelled 1 record, and stopped at gone" in result.stderr
     assert json.loads(run("cancel", "c", "-o", "json").stdout) == {"cancelled": ["c"]}
 
 
