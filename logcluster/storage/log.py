@@ -71,7 +71,7 @@ class PartitionLog:
         self.topic_id_partition = TopicIdPartition(metadata.topic_id, metadata.topic_partition.partition)
         self.directory_name = metadata.directory_name
         self.directory = join(log_directory, metadata.directory_name)
-        self.config = config
+        self._config = config
         self.space = space
         """The room on the disk; None where nobody asks."""
         self.leader_epochs: LeaderEpochHistory = recovered.leader_epochs
@@ -132,6 +132,16 @@ class PartitionLog:
         )
 
     # -- state ------------------------------------------------------------------------------------------------------
+
+    @property
+    def config(self) -> LogConfig:
+        """The current settings. A log that is found on disk has the defaults until its topic is known."""
+        return self._config
+
+    @config.setter
+    def config(self, config: LogConfig) -> None:
+        self._config = config
+        self._tail.size_bytes_max = config.tail_cache_bytes_max  # a larger tail shrinks at the next append
 
     @property
     def size_bytes(self) -> int:
@@ -309,14 +319,14 @@ class PartitionLog:
             if active is None:
                 active = self.files.add_segment(self.log_end_offset)
             elif active.size_bytes and must_roll(
-                active, self.config, len(data), expected, headers[-1].max_timestamp_ms, now_ms
+                active, self._config, len(data), expected, headers[-1].max_timestamp_ms, now_ms
             ):
                 active = self._roll(active)
             if not active.size_bytes and now_ms is not None:
                 active.began_ms = now_ms
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
-            active.append(data, headers, self.config, self.space)
+            active.append(data, headers, self._config, self.space)
             failpoint("storage.log.append.after_write")
         except OSError as error:
             raise self._append_failed(error) from error
@@ -450,7 +460,7 @@ class PartitionLog:
         try:
             index = segment_for(segments, offset)
             position = segments[index].find_batch(offset, self.leader_epochs)
-            left = segments[index].recount(position, self.config, self.leader_epochs)
+            left = segments[index].recount(position, self._config, self.leader_epochs)
         except OSError as error:
             raise self._health.disk_failed(error) from error
         except CorruptLog as error:
