@@ -19,19 +19,25 @@ INTERVAL_MS_MIN: Final = 30_000
 INTERVAL_MS_MAX: Final = 120_000
 INTERVAL_PER_PAUSE: Final = 2_000
 """Keeps the usual pauses below 0.05 % of the time, and so out of the 99.9th percentile of latency."""
+SHORT_PAUSE_MS_MAX: Final = INTERVAL_MS_MAX // INTERVAL_PER_PAUSE
 NEW_BLOCKS_MAX: Final = 500_000
-"""A heap that has grown by more since startup is left to the thresholds, because the pause could cause an election."""
+"""A heap that has grown by more since the last short pause is left to the thresholds.
+
+A long pause could cause an election. The size alone says little: caches hold many blocks that are not visited.
+"""
 
 
 async def collect_periodically(clock: Clock) -> None:
     """Run until cancelled. Start it after the objects of startup have been frozen."""
-    frozen_blocks, pause_ms = sys.getallocatedblocks(), 0
+    safe_blocks, pause_ms = sys.getallocatedblocks(), 0
     while True:
         await clock.sleep_ms(min(max(INTERVAL_MS_MIN, pause_ms * INTERVAL_PER_PAUSE), INTERVAL_MS_MAX))
-        if sys.getallocatedblocks() - frozen_blocks <= NEW_BLOCKS_MAX:
+        if sys.getallocatedblocks() - safe_blocks <= NEW_BLOCKS_MAX:
             began_ms = clock.monotonic_ms()
             gc.collect()
             pause_ms = clock.monotonic_ms() - began_ms
+            if pause_ms <= SHORT_PAUSE_MS_MAX:
+                safe_blocks = max(safe_blocks, sys.getallocatedblocks())
 
 
 @asynccontextmanager

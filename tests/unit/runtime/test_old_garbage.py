@@ -49,3 +49,24 @@ async def test_longer_pauses_come_less_often() -> None:
     with pytest.raises(EOFError):
         await old_garbage.collect_periodically(clock)
     assert [call.args[0] for call in clock.sleep_ms.await_args_list] == [30_000, 30_000, 80_000, 120_000]
+
+
+@pytest.mark.parametrize(("pause_ms", "collection_count"), [(20, 6), (200, 2)])
+async def test_a_growing_heap_is_collected_while_the_pauses_are_short(monkeypatch, pause_ms, collection_count) -> None:
+    """A tail cache with small batches holds over a million blocks, few of which the collector visits."""
+    heap = MagicMock(blocks=0, now_ms=0, collection_count=0)
+
+    async def grow(_delay_ms: int) -> None:
+        heap.blocks += old_garbage.NEW_BLOCKS_MAX // 2
+        if heap.blocks > 3 * old_garbage.NEW_BLOCKS_MAX:
+            raise EOFError
+
+    def collect() -> None:
+        heap.now_ms += pause_ms
+        heap.collection_count += 1
+
+    monkeypatch.setattr(old_garbage, "sys", MagicMock(getallocatedblocks=lambda: heap.blocks))
+    monkeypatch.setattr(old_garbage, "gc", MagicMock(collect=collect))
+    with pytest.raises(EOFError):
+        await old_garbage.collect_periodically(MagicMock(sleep_ms=grow, monotonic_ms=lambda: heap.now_ms))
+    assert heap.collection_count == collection_count
