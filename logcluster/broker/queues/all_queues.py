@@ -68,29 +68,40 @@ class AllQueues:
         self._channels = channels
         self._image = image
 
-    async def list_groups(self, *, wanted: str | None = None, timeout_ms: int) -> dict[str, GroupTopics]:
+    async def list_groups(self, *, timeout_ms: int) -> dict[str, GroupTopics]:
         """Every group with queues, except those whose coordinators are offline.
-
-        Args:
-            wanted: a group that is omitted only if it is certain not to exist.
 
         Raises:
             CoordinatorLoadInProgress, CoordinatorNotAvailable: some are not known yet; ask again.
             LogClusterError: a broker has not answered.
         Cancellation: atomic.
         """
-        found: dict[str, set[str]] = {}
-        active: set[str] = set()
-        if self._image().feature_level < QUEUES_LEVEL:
-            return {}
-        answers = await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(), timeout_ms)
-        for answer in answers:
-            for queue in answer.queues:
-                found.setdefault(queue.group, set()).add(queue.topic)
-            active.update(answer.groups_with_workers)
+        answers = await self._list("", timeout_ms)
         # Kafka's protocol cannot ask for a partial list, and one offline partition must not fail every group.
-        _check_complete(answers, allow_partial=wanted is None or wanted in found)
-        return {group: GroupTopics(topics, group in active) for group, topics in found.items()}
+        _check_complete(answers, allow_partial=True)
+        return _groups(answers)
+
+    async def find(
+        self, group: str, *, topics: Collection[str] | None, is_known: bool = False, timeout_ms: int
+    ) -> GroupTopics | None:
+        """One group, or None if it has no queues.
+
+        Args:
+            topics: these are omitted only if the group certainly has no queue on them. None stands for all topics.
+            is_known: the group has members, so the caller needs no proof that it exists.
+
+        Raises and cancellation: as `list_groups`.
+        """
+        answers = await self._list(group, timeout_ms)
+        found = _groups(answers).get(group)
+        has_topics = topics is not None and set(topics) <= (found.topics if found else set())
+        _check_complete(answers, allow_partial=has_topics and (is_known or found is not None))
+        return found
+
+    async def _list(self, group: str, timeout_ms: int) -> list[Any]:
+        if self._image().feature_level < QUEUES_LEVEL:
+            return []
+        return await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(group=group), timeout_ms)
 
     async def describe(self, group: str, topics: Collection[str], *, timeout_ms: int) -> GroupFacts:
         """What there is to do in these topics, and who does it.
@@ -124,12 +135,12 @@ class AllQueues:
 
         Raises:
             NonEmptyGroup: there are workers. Some of it may be forgotten.
-            CoordinatorNotAvailable: a coordinator is offline or moving; ask again.
+            CoordinatorNotAvailable: a coordinator is offline or moving. Some of it may be forgotten; ask again.
             LogClusterError: a broker has not answered.
         Cancellation: some of it may be forgotten.
         """
         # Delete nothing while it is already known that a part would be left.
-        _check_complete(await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(group=group), timeout_ms))
+        _check_complete(await self._list(group, timeout_ms))
         request = pb.DeleteQueueRequest(group=group, topics=topics)
         answers = await self._ask(lambda stub: stub.DeleteQueue, request, timeout_ms)
         _check_complete(answers)
@@ -201,6 +212,15 @@ class AllQueues:
             if isinstance(answer, LogClusterError):
                 raise answer
         return answers
+
+
+def _groups(answers: Collection[Any]) -> dict[str, GroupTopics]:
+    active = {group for answer in answers for group in answer.groups_with_workers}
+    found: dict[str, GroupTopics] = {}
+    for answer in answers:
+        for queue in answer.queues:
+            found.setdefault(queue.group, GroupTopics(set(), queue.group in active)).topics.add(queue.topic)
+    return found
 
 
 def _check_complete(answers: Iterable[Any], *, allow_partial: bool = False) -> None:

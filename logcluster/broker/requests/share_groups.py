@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from logcluster.broker.coordinators.groups.share_members import LocalShareMembers
@@ -83,7 +83,7 @@ class ShareGroupAdmin:
         topics = {topic for member in members for topic in member.topics}
         if not all(self._access.may(caller, Operation.DESCRIBE_TOPIC, topic) for topic in topics):
             raise hidden_topics_error(caller, f"group {group!r}")
-        facts = await self._facts(group, timeout_ms=timeout_ms, is_known=bool(members))
+        facts = await self._facts(group, (), is_known=bool(members), timeout_ms=timeout_ms)
         known = {member.member_id for member in members}
         return ShareGroupDescription(members, [one for one in facts.workers if one.session_id not in known])
 
@@ -95,9 +95,11 @@ class ShareGroupAdmin:
         Raises and cancellation: as `describe`; a topic that was named and may not be described has its own error.
         """
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
-        found = (
-            await self._facts(group, timeout_ms=timeout_ms, is_known=bool(self._members.members(group)))
-        ).partitions
+        topics = None
+        if partitions is not None:
+            topics = {key.topic for key in partitions if self._access.may(caller, Operation.DESCRIBE_TOPIC, key.topic)}
+        is_known = bool(self._members.members(group))
+        found = (await self._facts(group, topics, is_known=is_known, timeout_ms=timeout_ms)).partitions
         if partitions is None:
             partitions = [key for key in sorted(found) if self._access.may(caller, Operation.DESCRIBE_TOPIC, key.topic)]
         progress: dict[TopicPartition, QueuedPartition | LogClusterError | None] = {}
@@ -109,8 +111,10 @@ class ShareGroupAdmin:
                 progress[key] = error
         return progress
 
-    async def _facts(self, group: str, *, timeout_ms: int, is_known: bool) -> GroupFacts:
-        found = (await self._queues.list_groups(wanted=None if is_known else group, timeout_ms=timeout_ms)).get(group)
+    async def _facts(
+        self, group: str, topics: Collection[str] | None, *, is_known: bool, timeout_ms: int
+    ) -> GroupFacts:
+        found = await self._queues.find(group, topics=topics, is_known=is_known, timeout_ms=timeout_ms)
         if found is None and not is_known:
             raise GroupIdNotFound(f"share group {group!r} does not exist", group=group)
         return await self._queues.describe(group, () if found is None else found.topics, timeout_ms=timeout_ms)

@@ -36,11 +36,11 @@ class ShareOffsetAdmin:
 
         Raises:
             NonEmptyGroup: the group has members or workers.
-            LogClusterError: as `Access.check`, `LocalShareMembers.members` and `AllQueues.list_groups`.
+            LogClusterError: as `Access.check`, `LocalShareMembers.members` and `AllQueues.find`.
         Cancellation: some partitions may be reset.
         """
         self._access.check(caller, Operation.READ_GROUP, group)
-        await self._require_empty(group, timeout_ms)
+        await self._require_empty(group, (), timeout_ms)
         errors: dict[TopicPartition, LogClusterError] = {}
         for key in offsets:
             try:
@@ -62,7 +62,7 @@ class ShareOffsetAdmin:
         Cancellation: some of it may be deleted.
         """
         self._access.check(caller, Operation.DELETE_GROUP, group)
-        known = await self._require_empty(group, timeout_ms)
+        known = await self._require_empty(group, None, timeout_ms)
         if known is None:
             raise GroupIdNotFound(f"share group {group!r} does not exist", group=group)
         errors: dict[str, LogClusterError] = {}
@@ -78,9 +78,9 @@ class ShareOffsetAdmin:
                 await self._queues.delete(group, allowed, timeout_ms=timeout_ms)
         return errors
 
-    async def _require_empty(self, group: str, timeout_ms: int) -> GroupTopics | None:
+    async def _require_empty(self, group: str, topics: Sequence[str] | None, timeout_ms: int) -> GroupTopics | None:
         members = self._members.members(group)
-        known = (await self._queues.list_groups(wanted=group, timeout_ms=timeout_ms)).get(group)
+        known = await self._queues.find(group, topics=topics, timeout_ms=timeout_ms)
         if members or (known is not None and known.has_workers):
             raise NonEmptyGroup(
                 f"share group {group!r} has active members", hint="stop its consumers and workers first"

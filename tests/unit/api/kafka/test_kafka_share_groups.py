@@ -86,9 +86,12 @@ class World:
             KafkaBrokers(lambda: image, broker_id=1),
         ).served()
 
-    async def list_groups(self, *, wanted: str | None = None, timeout_ms: int) -> dict[str, GroupTopics]:
+    async def list_groups(self, *, timeout_ms: int) -> dict[str, GroupTopics]:
         assert timeout_ms > 0
         return {"g": GroupTopics({"jobs"}, has_workers=False)} if self.facts.partitions else {}
+
+    async def find(self, group, *, timeout_ms, **_options):
+        return (await self.list_groups(timeout_ms=timeout_ms)).get(group)
 
     async def describe(self, group: str, topics: Collection[str], *, timeout_ms: int) -> GroupFacts:
         assert timeout_ms > 0

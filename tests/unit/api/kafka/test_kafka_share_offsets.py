@@ -39,8 +39,8 @@ class World:
             ShareOffsetAdmin(members, self, image=lambda: image, access=NoSecrets())
         ).served()
 
-    async def list_groups(self, **_options):
-        return {"g": self._group}
+    async def find(self, group, **_options):
+        return self._group if group == "g" else None
 
     async def reset(self, _group, offsets, **_options):
         self.changes.append(offsets)
