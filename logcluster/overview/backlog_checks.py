@@ -101,7 +101,7 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
 
 
 async def _dead_letters(client: Client) -> list[DeadLetterListing]:
-    return await client.dead_letters.groups()
+    return await client.dead_letters.groups(allow_partial=True)
 
 
 def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]:

@@ -12,6 +12,14 @@ if TYPE_CHECKING:
     from logcluster.client.metadata_cache import TopicFacts
 
 _KIND_OF_TOPIC: Final = {topic: kind for kind, topic in COORDINATOR_TOPICS.items()}
+_KIND_OF_CHECK: Final = {
+    "transactions": "transactions",
+    "transactions-undecided": "transactions",
+    "queues-blocked": "queues",
+    "queues-stalled": "queues",
+    "queues-without-workers": "queues",
+    "dead-letters": "queues",  # a queue may name any dead-letter topic
+}
 
 
 def offline_coordinators(topics: Iterable[TopicFacts]) -> dict[str, str]:
@@ -26,11 +34,11 @@ def offline_coordinators(topics: Iterable[TopicFacts]) -> dict[str, str]:
 
 
 def qualify_partial(checks: Iterable[Check], topics: Iterable[TopicFacts]) -> list[Check]:
-    """Turn passed checks of queues and transactions into warnings if they saw only part of them."""
+    """Turn passed checks into warnings if offline coordinators hid part of what they examine."""
     offline = offline_coordinators(topics)
 
     def qualify(check: Check) -> Check:
-        reason = offline.get(check.name.partition("-")[0])
+        reason = offline.get(_KIND_OF_CHECK.get(check.name, ""))
         if reason is None or check.status is not Status.OK:
             return check
         return not_checked(check.name, reason)

@@ -142,7 +142,8 @@ class Work:
     async def _describe(self, group: str) -> QueueFacts:
         return self.queues[group]
 
-    async def _letters(self) -> list[DeadLetterListing]:
+    async def _letters(self, *, allow_partial: bool) -> list[DeadLetterListing]:
+        assert allow_partial
         return self.letters
 
 
@@ -548,6 +549,16 @@ def test_partitions_are_told_apart_by_what_they_lack(network: FakeNetwork) -> No
     assert network.asked_for == ["orders", "lost"]
 
 
+def test_checks_that_an_offline_coordinator_makes_partial_do_not_pass(network: FakeNetwork) -> None:
+    lost = [topic((), leader=None, name=name) for name in ("__queue_state", "__transaction_state")]
+    network.answer = replace(network.answer, topics=tuple(lost))
+    partial = {name for (name, _), check in checks(exit_code=1).items() if "_state-0 is offline" in check["found"]}
+    assert partial == {
+        "transactions", "transactions-undecided", "queues-blocked", "queues-stalled", "queues-without-workers",
+        "dead-letters",
+    }  # fmt: skip
+
+
 # With --config: the node's own machine.
 
 
@@ -723,7 +734,7 @@ def test_checks_say_when_they_cover_only_what_the_caller_may_see(
 
 
 def test_hidden_dead_letters_are_not_taken_for_a_timeout(network: FakeNetwork) -> None:
-    async def refuse() -> None:
+    async def refuse(**_options) -> None:
         raise TopicAuthorizationFailed("alice may not describe dlq.g")
 
     network.work.dead_letters.groups = refuse
