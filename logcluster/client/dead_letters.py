@@ -30,7 +30,13 @@ from logcluster.client.redrive.values import (
     DeadLetterSelection,
 )
 from logcluster.model.error_families import RequestError
-from logcluster.model.errors import InvalidRequest, QueueNotFound, TransactionAborted, UnknownTopicOrPartition
+from logcluster.model.errors import (
+    CoordinatorNotAvailable,
+    InvalidRequest,
+    QueueNotFound,
+    TransactionAborted,
+    UnknownTopicOrPartition,
+)
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.record.dead_letters import (
@@ -188,7 +194,13 @@ class DeadLetters:
         receipt = await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
         if not dry_run or only_group:
             return receipt
-        readers = await groups_reading(admin, receipt.topics)
+        try:
+            readers = await groups_reading(admin, receipt.topics)
+        except CoordinatorNotAvailable as error:
+            raise CoordinatorNotAvailable(
+                f"cannot tell which other groups would receive the records: {error.message}",
+                hint=f"{error.hint}; to reach only the group's own queue, use --only-group (`only_group=True`)",
+            ) from error
         others = {name: tuple(sorted(groups - {group})) for name, groups in readers.items() if groups - {group}}
         return replace(receipt, other_groups=others)
 

@@ -9,11 +9,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+GROUP_TOPIC: Final = "__consumer_offsets"
+TRANSACTION_TOPIC: Final = "__transaction_state"
+QUEUE_TOPIC: Final = "__queue_state"
+SCHEDULE_TOPIC: Final = "__timers"
 COORDINATOR_TOPICS: Final[Mapping[str, str]] = {
-    "groups": "__consumer_offsets",
-    "transactions": "__transaction_state",
-    "queues": "__queue_state",
-    "schedules": "__timers",
+    "groups": GROUP_TOPIC,
+    "transactions": TRANSACTION_TOPIC,
+    "queues": QUEUE_TOPIC,
+    "schedules": SCHEDULE_TOPIC,
 }
 INTERNAL_TOPICS: Final = frozenset(COORDINATOR_TOPICS.values())
 KAFKA_TOPICS: Final = frozenset({"__cluster_metadata", "__share_group_state"})
@@ -32,7 +36,7 @@ MQTT_RETAINED_TOPIC: Final = "__logcluster_mqtt_retained"
 STANDBY_JOURNAL_TOPIC: Final = "__standby_journal"
 """The state of a standby. The follower writes it as an ordinary client."""
 HOLDING_TOPICS: Final = frozenset(
-    {"__transaction_state", "__timers", MQTT_SESSIONS_TOPIC, MQTT_RETAINED_TOPIC, STANDBY_JOURNAL_TOPIC}
+    {TRANSACTION_TOPIC, SCHEDULE_TOPIC, MQTT_SESSIONS_TOPIC, MQTT_RETAINED_TOPIC, STANDBY_JOURNAL_TOPIC}
 )
 """Topics that hold records of other topics: prepared, scheduled, queued, retained and staged ones."""
 TAIL_CACHE_BYTES_MAX: Final[Mapping[str, int]] = {MQTT_SESSIONS_TOPIC: 1 << 20, MQTT_RETAINED_TOPIC: 1 << 20}

@@ -49,7 +49,8 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
     def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
-        Partitions whose coordinator is offline are omitted, and `offline_coordinator_count` is then positive.
+        So are partitions whose coordinator is offline. If that applies to all partitions of a topic, the topic is
+        omitted; this is possible only if `offline_coordinator_count` is positive.
 
         Args:
             group: The group name.
@@ -161,6 +162,8 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Raises:
             QueueNotFound: The group has no queue on this topic.
             NonEmptyGroup: The queue has workers.
+            CoordinatorNotAvailable: The partition's coordinator is offline.
+            RequestTimedOut: The queue may or may not have been reset.
 
         Ctrl-C:
             The queue may or may not have been reset.
@@ -177,7 +180,8 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         Raises:
             QueueNotFound: The group has no queue on these topics.
             NonEmptyGroup: The queue has workers. The progress of some partitions may have been deleted.
-            CoordinatorNotAvailable: A coordinator is offline. Repeat the call when it is back.
+            CoordinatorNotAvailable: A coordinator is offline. Nothing was deleted.
+            RequestTimedOut: The progress of some partitions may have been deleted. Repeat the call.
 
         Ctrl-C:
             The progress of some partitions may have been deleted.

@@ -4,15 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+from support.sim.cloud_queues import CALLER
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.queues import QueueRequests
+from logcluster.broker.requests.share_groups import ShareGroupAdmin
+from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.cli.admin.queue_text import total_line
 from logcluster.client.admin.topic_readers import queued_topics
 from logcluster.client.context import ClientOptions
-from logcluster.model.errors import CoordinatorNotAvailable, QueueNotFound
+from logcluster.model.errors import CoordinatorNotAvailable, QueueNotFound, RequestTimedOut
+from logcluster.model.ids import TopicPartition
 from logcluster.node.queues import Queues
 from logcluster.overview.sampling import Sampler
 from logcluster.overview.view import compare_snapshots
@@ -21,6 +29,7 @@ from logcluster.sim.world import World, WorldOptions
 NAMES = [f"name-{number}" for number in range(8)]
 SECTIONS = ("groups", "queues", "transactions")
 KINDS = (*SECTIONS, "prepared")
+NO_MEMBERS = SimpleNamespace(members=lambda group: [])
 
 
 async def listed(client, kind, **options):
@@ -196,12 +205,84 @@ def test_a_share_group_with_an_offline_coordinator_is_not_reported_as_absent():
         await asyncio.sleep(1)
         reachable = await listed(client, "queues", allow_partial=True)
         there, offline = f"queue-{reachable[0]}", f"queue-{min(set(NAMES) - set(reachable))}"
-        assert there in await all_queues(world).list_groups(wanted=there, timeout_ms=5_000)
+        assert there in await all_queues(world).list_groups(timeout_ms=5_000)
+        admin = ShareGroupAdmin(NO_MEMBERS, all_queues(world), access=Access())
+        assert (await admin.describe(CALLER, there, timeout_ms=5_000)).workers == []
         with pytest.raises(CoordinatorNotAvailable):
-            await all_queues(world).list_groups(wanted=offline, timeout_ms=5_000)
+            await admin.describe(CALLER, offline, timeout_ms=5_000)
         with pytest.raises(CoordinatorNotAvailable):
             await all_queues(world).delete(there, timeout_ms=5_000)
         assert await listed(client, "queues", allow_partial=True) == reachable
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_a_share_group_has_no_progress_in_a_topic_only_if_that_is_certain():
+    async def script(world, client):
+        async with client.queue(*NAMES, group="many") as queue:
+            for _ in NAMES:
+                await queue.ack(await queue.read(1))
+        await world.nodes[2].stop()
+        await asyncio.sleep(1)
+        known = {one.topic for one in await client.admin.queues.list(allow_partial=True) if one.group == "many"}
+        there, offline = TopicPartition(min(known), 0), TopicPartition(min(set(NAMES) - known), 0)
+
+        admin = ShareGroupAdmin(NO_MEMBERS, all_queues(world), access=Access())
+        assert there in await admin.progress(CALLER, "many", [there], timeout_ms=5_000)
+        for partitions in (None, [there, offline]):
+            with pytest.raises(CoordinatorNotAvailable):
+                await admin.progress(CALLER, "many", partitions, timeout_ms=5_000)
+        offsets = ShareOffsetAdmin(NO_MEMBERS, all_queues(world), image=None, access=Access())
+        with pytest.raises(CoordinatorNotAvailable):
+            await offsets.delete(CALLER, "many", [offline.topic], timeout_ms=5_000)
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_a_deletion_that_may_be_partial_has_an_unknown_outcome(monkeypatch):
+    async def script(world, client):
+        await spread_queue(client)
+        delete = QueueRequests.delete
+
+        async def delete_and_lose_a_broker(self, *arguments, **options):
+            count, coverage = await delete(self, *arguments, **options)
+            return count, replace(coverage, listed=tuple(index for index in coverage.listed if index))
+
+        monkeypatch.setattr(QueueRequests, "delete", delete_and_lose_a_broker)
+        with pytest.raises(RequestTimedOut, match="may have been deleted"):
+            await client.admin.queues.delete("wide")
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_a_reset_that_is_refused_after_a_timeout_has_an_unknown_outcome(monkeypatch):
+    async def script(world, client):
+        errors = [RequestTimedOut()]
+
+        async def reset(*_, **__):
+            raise errors.pop() if errors else CoordinatorNotAvailable()
+
+        monkeypatch.setattr(QueueRequests, "reset", reset)
+        with pytest.raises(RequestTimedOut, match="unknown whether the queue was reset"):
+            await client.admin.queues.reset(f"queue-{NAMES[0]}", NAMES[0], 0, 0)
+
+    play(script, brokers=1, replicas=1)
+
+
+def test_a_partition_that_does_not_load_does_not_hide_the_others(monkeypatch):
+    async def script(world, client):
+        await spread_queue(client)
+        require_core = QueuePartitionDriver.require_core
+
+        async def load_slowly(self, *, timeout_ms):
+            if self.name.partition == 3:
+                await asyncio.sleep(timeout_ms / 1000 + 0.1)
+                raise RequestTimedOut("still loading")
+            return await require_core(self, timeout_ms=timeout_ms)
+
+        monkeypatch.setattr(QueuePartitionDriver, "require_core", load_slowly)
+        facts = await client.admin.queues.describe("wide")
+        assert (facts.depth, [*facts.failures]) == (7, [("wide", 3)])
 
     play(script, brokers=3, replicas=1)
 
@@ -220,11 +301,37 @@ def test_requests_for_a_partition_with_offline_state_are_refused_and_harm_no_oth
             await queues.decide("wide", "wide", offline, 1, decision="drop")
         began_ms = world.now_ms
         after = await queues.describe("wide")
-        assert (after.depth, after.failures) == (before.depth, {}) and world.now_ms - began_ms < 1_000
+        assert after.depth == before.depth and world.now_ms - began_ms < 1_000
+        assert ("wide", offline) in after.failures and len(after.failures) + len(after.partitions) == 8
 
         world.nodes[2].start()
         await world.wait(lambda: world.nodes[2].is_active, timeout_ms=20_000, what="the restart")
         assert await queues.purge("wide") == 8, "the refused requests took no effect later"
+
+    play(script, brokers=3, replicas=1)
+
+
+def test_a_loaded_queue_with_offline_state_refuses_the_purge_of_any_protocol():
+    async def script(world, client):
+        await client.admin.create_topic("wide", assignments=[[0]] * 8)
+        async with client.producer() as producer:
+            for partition in range(8):
+                await producer.send("wide", b"waiting", partition=partition)
+        leader = world.nodes[0]
+        host = leader.node.components.require(Queues).host
+
+        def ask(method, partition):
+            return leader.process.spawn(method("wide", FetchPartition("wide", partition, 0)), name="test")
+
+        for partition in range(8):
+            await ask(host.counts, partition)
+        await asyncio.sleep(1)
+        await world.nodes[2].stop()
+        [online] = [one for one in await client.admin.queues.list(allow_partial=True) if one.group == "wide"]
+        offline = min(set(range(8)) - set(online.partitions))
+        with pytest.raises(CoordinatorNotAvailable):
+            await ask(host.purge, offline)
+        assert (await ask(host.counts, offline)).ready == 1
 
     play(script, brokers=3, replicas=1)
 

@@ -7,11 +7,13 @@ from unittest import mock
 import pytest
 from judged_broker import JudgedBroker
 
+from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.dead_letters import DeadLetterSelection
 from logcluster.client.redrive.survey import Survey
 from logcluster.client.redrive.targets import DENIED
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.errors import (
+    CoordinatorNotAvailable,
     GroupAuthorizationFailed,
     InvalidRequest,
     TopicAuthorizationFailed,
@@ -267,3 +269,13 @@ async def test_counting_again_reads_only_what_is_new_and_notices_every_change(wo
     grant(world, (ALL, GROUP, "g"), (AclOperation.DESCRIBE, TOPIC, "*"))
     with pytest.raises(TopicAuthorizationFailed):
         await counted(client)
+
+
+@simulated
+async def test_a_preview_that_cannot_list_the_other_groups_names_the_alternative(world, client):
+    await send(client, "jobs", b"bad")
+    await work(world, client, "g", rejects=[b"bad"])
+    with mock.patch.object(QueueAdmin, "list", side_effect=CoordinatorNotAvailable("cannot list all queues")):
+        with pytest.raises(CoordinatorNotAvailable, match=r"(?s)which other groups.*--only-group"):
+            await client.dead_letters.redrive("g", dry_run=True)
+        assert (await client.dead_letters.redrive("g", only_group=True)).count == 1

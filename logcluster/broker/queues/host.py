@@ -317,6 +317,7 @@ class LocalQueues:
         """Finish the records that `counts` calls ready, and return their number when that is stored.
 
         Raises:
+            CoordinatorNotAvailable: the queue's state is offline. Nothing was purged.
             LogClusterError: as `counts` and `QueuePartitionDriver.keep`.
         Cancellation: they may be purged.
         """

@@ -199,7 +199,7 @@ class QueueInspector:
 
     async def purge(self, group: str, item: NamesPartition, *, timeout_ms: int) -> int:
         """As `LocalQueues.purge`, but raises QueueNotFound instead of creating a queue."""
-        await self._find_to_change(group, item, timeout_ms=timeout_ms)
+        await self._find(group, item, timeout_ms=timeout_ms)
         return await self._queues.purge(group, item, timeout_ms=timeout_ms)
 
     async def _existing(self, group: str, leadership: Leadership, *, timeout_ms: int) -> QueuePartitionDriver | None:

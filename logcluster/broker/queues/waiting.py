@@ -30,6 +30,7 @@ async def purge(
     queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int, includes_leased: bool = False
 ) -> int:
     """See `LocalQueues.purge`. The result does not count leased records."""
+    environment.states.check_available(queue.name)  # otherwise the purge would time out, and take effect much later
     async with _within(timeout_ms, queue, "the purge was not stored before the timeout; it may still take effect"):
         core, gap_count = await _survey(queue, environment, timeout_ms)
         if not core.waiting.can_purge:

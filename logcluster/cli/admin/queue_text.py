@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.printable import printable
 from logcluster.overview.text import span_text
 from logcluster.record.json_lines import record_json
@@ -91,7 +92,8 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
     if facts.failures:
         parts.append(f"{count_text(len(facts.failures), 'partition')} unknown")
     if facts.offline_coordinator_count:
-        parts.append(f"may be incomplete: {count_text(facts.offline_coordinator_count, 'coordinator')} offline")
+        offline = count_text(facts.offline_coordinator_count, "partition")
+        parts.append(f"may be incomplete: {offline} of {QUEUE_TOPIC} offline")
     return "; ".join(parts)
 
 

@@ -98,7 +98,7 @@ class QueueFacts:
     hidden_partition_count: int = 0
     """The number of partitions omitted because the caller is not authorized to describe their topics."""
     offline_coordinator_count: int = 0
-    """The number of offline partitions of `__queue_state`. If positive, the group may have further partitions."""
+    """The number of offline partitions of `__queue_state`. If positive, the group may have further topics."""
 
     @property
     def is_cloud_queue(self) -> bool:

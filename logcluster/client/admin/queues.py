@@ -31,6 +31,7 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.client.retry import Doubt, retry
 from logcluster.core.coordinators.coverage import offline_partitions
 from logcluster.model.errors import (
+    CoordinatorNotAvailable,
     InvalidRecordState,
     InvalidRequest,
     LeaderNotAvailable,
@@ -120,7 +121,8 @@ class QueueAdmin:
     async def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
-        Partitions whose coordinator is offline are omitted, and `offline_coordinator_count` is then positive.
+        So are partitions whose coordinator is offline. If that applies to all partitions of a topic, the topic is
+        omitted; this is possible only if `offline_coordinator_count` is positive.
 
         Args:
             group: The group name.
@@ -148,6 +150,7 @@ class QueueAdmin:
                 break
             await clock.sleep_ms(_PAUSE_MS)
             self._context.metadata.request_refresh()
+        missing |= {name for name, error in failures.items() if isinstance(error, CoordinatorNotAvailable)} - {*found}
         return QueueFacts(
             group=group,
             partitions=tuple([found[name] for name in sorted(found)]),
@@ -358,13 +361,16 @@ class QueueAdmin:
         Raises:
             QueueNotFound: The group has no queue on this topic.
             NonEmptyGroup: The queue has workers.
+            CoordinatorNotAvailable: The partition's coordinator is offline.
+            RequestTimedOut: The queue may or may not have been reset.
 
         Cancellation:
             The queue may or may not have been reset.
         """
         await self._of(group, [topic], allow_partial=True)
         request = pb.ResetQueueRequest(group=group, topic=topic, partition=partition, start_offset=offset)
-        await self._ask_leader(topic, partition, lambda queues: queues.ResetQueue, request)
+        with Doubt("the queue was reset", hint=f"see `logcluster queue describe {shlex.quote(group)}`") as doubt:
+            await self._ask_leader(topic, partition, lambda queues: queues.ResetQueue, request, on_failure=doubt.note)
 
     async def delete(self, group: str, *topics: str) -> None:
         """Delete the progress of a group's queues. New workers then start at `queue.auto.offset.reset`.
@@ -376,16 +382,25 @@ class QueueAdmin:
         Raises:
             QueueNotFound: The group has no queue on these topics.
             NonEmptyGroup: The queue has workers. The progress of some partitions may have been deleted.
-            CoordinatorNotAvailable: A coordinator is offline. Repeat the call when it is back.
+            CoordinatorNotAvailable: A coordinator is offline. Nothing was deleted.
+            RequestTimedOut: The progress of some partitions may have been deleted. Repeat the call.
 
         Cancellation:
             The progress of some partitions may have been deleted.
         """
         await self._of(group, topics)
         request = pb.DeleteQueueRequest(group=group, topics=topics)
-        await ask_every_coordinator(
-            self._context, lambda stubs: stubs.queues.DeleteQueue, request, what="queues", allow_partial=False
-        )
+        try:
+            await ask_every_coordinator(
+                self._context, lambda stubs: stubs.queues.DeleteQueue, request, what="queues", allow_partial=False
+            )
+        except LogClusterError as error:
+            if not (error.definite and error.retriable):
+                raise
+            # The other brokers have deleted their part.
+            raise RequestTimedOut(
+                f"the progress of some partitions may have been deleted: {error.message}", hint="delete it again"
+            ) from error
 
     async def _whole(self, group: str, topics: Collection[str]) -> _Listed:
         """As `_of`, but offline coordinators do not matter if every partition of the named topics is found."""

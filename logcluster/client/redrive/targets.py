@@ -70,7 +70,8 @@ class RedriveTargets:
         if self._read_topics is None:
             self._read_topics = await queued_topics(self._admin, self._group, allow_partial=True)
         if topic not in self._read_topics and not self._are_topics_complete:
-            self._read_topics |= await queued_topics(self._admin, self._group)
+            if self._read_topics:  # an empty result is already complete
+                self._read_topics |= await queued_topics(self._admin, self._group)
             if not self._only_group:
                 self._read_topics |= await committed_topics(self._admin, self._group)
             self._are_topics_complete = True

@@ -18,9 +18,11 @@ from logcluster.apps.console.pages.overview import overview
 from logcluster.apps.console.pages.topics import creation, details
 from logcluster.apps.console.pages.topics.partitions import contents_of
 from logcluster.apps.console.pages.topics.topic_list import topics
+from logcluster.apps.console.pages.transactions import transactions
 from logcluster.apps.console.templating import Templates
 from logcluster.cli.top.text import print_view, view_json
 from logcluster.client.admin.lag import PartitionLag
+from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.model.errors import GroupAuthorizationFailed, RequestTimedOut, TopicAuthorizationFailed
 from logcluster.model.moves import PartitionMove
 from logcluster.overview.history import History
@@ -184,3 +186,21 @@ def test_a_group_without_members_is_not_running_also_if_the_age_of_its_lag_is_hi
     (row,) = Seen(groups=(group("billing", replace(LAG, seconds=None)),)).view.groups
     assert trend_badge(row) == ("Not running", "warning")
     assert trend_badge(replace(row, members=1)) == ("Behind", "")
+
+
+@pytest.mark.parametrize("leader_id", [1, None])
+async def test_transactions_are_listed_in_part_only_with_a_notice(leader_id):
+    partitions = (PartitionFacts(partition=0, leader_id=leader_id, leader_epoch=0),)
+    state = TopicFacts(name="__transaction_state", topic_id=b"t", partitions=partitions)
+
+    async def listed(*, allow_partial, **_options):
+        assert allow_partial == (leader_id is None)
+        return []
+
+    async def list_topics(*, include_internal):
+        return {state.name: state}
+
+    seen = Seen()
+    seen.transactions, seen.list_topics = SimpleNamespace(list=listed, prepared=listed), list_topics
+    seen.clock = SimpleNamespace(now_ms=lambda: 0)
+    assert ("__transaction_state-0 is offline" in await transactions(seen)) == (leader_id is None)

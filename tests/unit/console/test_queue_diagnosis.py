@@ -40,6 +40,7 @@ LOST = {TopicPartition("jobs", 9): LeaderNotAvailable("no leader")}
         (queue(partition(depth=0), sessions=()), False, []),
         (queue(partition(), sessions=()), True, ["Paused", "No workers"]),
         (queue(partition(), sessions=(), failures=LOST), False, ["Partly unknown"]),
+        (queue(partition(), failures=LOST, offline_coordinator_count=1), False, ["Partly unknown", "Incomplete"]),
         (queue(partition(delayed_count=5)), False, ["Retrying"]),
         (QueueFacts(group="sqs.q", partitions=(partition(topic="sqs.q", delayed_count=5),), sessions=()), False, []),
         (QueueFacts(group="sqs.q", partitions=(partition(),), sessions=()), False, ["No workers"]),

@@ -9,6 +9,7 @@ from typing import Final
 from logcluster.apps.console.formats import count, span
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
+from logcluster.model.internal_topics import QUEUE_TOPIC
 
 PAUSED: Final = "queue.paused"
 BLOCKED_SHOWN_MAX: Final = 3
@@ -40,9 +41,9 @@ def diagnose(facts: QueueFacts, *, paused: bool) -> list[Finding]:
         title = f"The state of {count(len(facts.failures), 'partition')} is unknown"
         found.append(Finding("Partly unknown", "danger", title, f"The figures leave it out. `{name}`: {error.message}"))
     if facts.offline_coordinator_count:
-        title = f"This page may be incomplete: {count(facts.offline_coordinator_count, 'coordinator')} offline"
-        text = "Partitions whose progress is stored in an offline partition of `__queue_state` are not shown."
-        found.append(Finding("Partly unknown", "danger", title, text))
+        offline = count(facts.offline_coordinator_count, "offline partition")
+        text = f"`{QUEUE_TOPIC}` has {offline}. Topics whose progress is stored only there are not shown."
+        found.append(Finding("Incomplete", "warning", "This page may be incomplete", text))
     if paused:
         text = "No records are delivered until it is resumed. Workers can finish those that they hold."
         found.append(Finding("Paused", "warning", "This queue is paused", text))
