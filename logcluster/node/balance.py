@@ -17,6 +17,7 @@ from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.metrics.exposition import Sink
 from logcluster.model.errors import CorruptLog, NotController
 from logcluster.model.ids import Endpoint
+from logcluster.model.internal_topics import CATALOG_TOPIC, GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
@@ -82,11 +83,11 @@ def _balance_settings(config: NodeConfig) -> BalanceSettings:
         moves_per_broker_max=section.moves_per_broker_max,
         disk_use_percent_max=section.disk_use_percent_max,
         internal_factors={
-            "__consumer_offsets": config.groups.replication_factor,
-            "__transaction_state": config.transactions.replication_factor,
-            "__queue_state": config.queues.replication_factor,
-            "__timers": config.schedules.replication_factor,
-            "__logcluster_catalog": config.queues.replication_factor,
+            GROUP_TOPIC: config.groups.replication_factor,
+            TRANSACTION_TOPIC: config.transactions.replication_factor,
+            QUEUE_TOPIC: config.queues.replication_factor,
+            SCHEDULE_TOPIC: config.schedules.replication_factor,
+            CATALOG_TOPIC: config.queues.replication_factor,
         },
     )
 

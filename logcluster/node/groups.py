@@ -15,12 +15,13 @@ from logcluster.broker.coordinators.internal_topic import InternalTopic, Interna
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.config.sections import GroupsSection
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC, GroupCoordinator
+from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
 from logcluster.core.coordinators.groups.requests import GroupSettings
 from logcluster.core.coordinators.groups.share_groups import ShareGroups
 from logcluster.metrics.group_lags import GroupLags
 from logcluster.metrics.group_sources import GroupChanges, GroupSource
 from logcluster.model.ids import TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore

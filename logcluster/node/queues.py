@@ -18,9 +18,10 @@ from logcluster.broker.queues.supervision.supervisors import Supervisors
 from logcluster.broker.requests.queues import QueueRequests
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.config.sections import GroupsSection
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC, QueueCoordinator
+from logcluster.core.coordinators.queues.coordinator import QueueCoordinator
 from logcluster.core.metadata.named_queues import policy_of_group
 from logcluster.metrics.queue_depths import QueueDepths
+from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore

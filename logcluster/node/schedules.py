@@ -10,8 +10,9 @@ from logcluster.broker.coordinators.schedules.recurring_host import RecurringHos
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.broker.requests.recurring_schedules import RecurringRequests
 from logcluster.broker.requests.schedules import ScheduleRequests
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC, ScheduleCoordinator
+from logcluster.core.coordinators.schedules.coordinator import ScheduleCoordinator
 from logcluster.metrics.schedule_sources import ScheduleSource
+from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore

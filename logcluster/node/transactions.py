@@ -18,11 +18,11 @@ from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.prepared_records import PreparedRecordChecks
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.config.sections import TransactionsSection
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC, TransactionCoordinator
+from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.core.coordinators.transactions.requests import TransactionSettings
 from logcluster.metrics.transaction_sources import TransactionSource
 from logcluster.model.ids import TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.node.component import Component, Components, RpcServer

@@ -9,7 +9,6 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.core.metadata.image import TopicImage
 from logcluster.devcluster.layout import Settings
 from logcluster.model.errors import (
@@ -19,7 +18,7 @@ from logcluster.model.errors import (
     RequestTimedOut,
     UnknownTopicOrPartition,
 )
-from logcluster.model.internal_topics import is_internal
+from logcluster.model.internal_topics import QUEUE_TOPIC, is_internal
 from logcluster.node import Node
 from logcluster.node.queues import Queues
 from logcluster.runtime.clock import SystemClock, set_wall_offset

@@ -6,8 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
+from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.scenarios.transactional_actor import TransactionalActor

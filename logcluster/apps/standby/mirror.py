@@ -17,7 +17,6 @@ from logcluster.apps.standby.head import Blob
 from logcluster.apps.standby.journal import Journal, read_removals
 from logcluster.client.client import Client
 from logcluster.client.context import Context
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.records import (
@@ -33,6 +32,7 @@ from logcluster.core.metadata.records import (
 )
 from logcluster.model.errors import LogClusterError, StandbyRefused
 from logcluster.model.ids import TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.wire.group_records import GroupRecordCodec
 from logcluster.wire.records import encode_batch
 

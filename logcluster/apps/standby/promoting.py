@@ -26,13 +26,11 @@ from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
 from logcluster.apps.standby.values import Promotion
 from logcluster.client.client import Client
 from logcluster.client.connections import call
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.metadata.standby_topics import STALE, read_only_error
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
 from logcluster.model.ids import TopicId
+from logcluster.model.internal_topics import QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 from logcluster.record.header import iterate_headers
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ClearStateRequest

@@ -12,14 +12,14 @@ from typing import Final
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC, forget_queue
+from logcluster.core.coordinators.queues.coordinator import forget_queue
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.restored import discard_prepared
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import require_following, standby_source_of
 from logcluster.model.errors import InvalidRequest, NotCoordinator
 from logcluster.model.ids import TopicId
+from logcluster.model.internal_topics import QUEUE_TOPIC, SCHEDULE_TOPIC
 from logcluster.model.transactions import is_token
 from logcluster.runtime.window import for_each
 

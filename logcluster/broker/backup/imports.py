@@ -14,15 +14,12 @@ from logcluster.broker.backup.mqtt_imports import MqttImports
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.core.coordinators.machine import RecordCodec, Result
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.core.coordinators.queues.queue_state import name_of, queue_of
 from logcluster.core.coordinators.queues.records import HistoryRecord, StateRecord
 from logcluster.core.coordinators.restored import restore_offsets, restore_prepared, restore_queue
 from logcluster.core.coordinators.schedules import recurring
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.schedules.records import (
     DefinitionRecord,
     ProgressRecord,
@@ -39,6 +36,7 @@ from logcluster.core.metadata.standby_topics import accepts_import, require_foll
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC
 from logcluster.model.names import check_group_id, check_schedule_name
 
 Pairs = Sequence[tuple[bytes, bytes]]

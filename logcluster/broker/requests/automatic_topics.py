@@ -11,13 +11,9 @@ from typing import Final, cast
 
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, TopicAlreadyExists
-from logcluster.model.internal_topics import is_internal
+from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC, is_internal
 from logcluster.model.names import check_topic_name, refuse_internal
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger

@@ -18,11 +18,11 @@ from logcluster.broker.backup.imports import ImportResult, Pairs, StateImports
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import UNKNOWN, AuditRecord, audited, log_change
 from logcluster.core.catalog.cloud_entries import CloudEntry
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import DELETED_TOPIC_IDS_REMEMBERED_MAX
 from logcluster.runtime.scope import TaskScope
 

@@ -10,7 +10,7 @@ from typing import Final
 from logcluster.cli.command import CommandFailed, ExitCode
 from logcluster.cli.debug.lines import Line, described, plain
 from logcluster.model.errors import LogClusterError
-from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.internal_topics import CATALOG_TOPIC, GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 from logcluster.record.batch import DecodedRecord, TimestampType, decode_records
 from logcluster.record.control import read_marker
 from logcluster.record.json_lines import put_bytes
@@ -29,10 +29,10 @@ Decoder = Callable[[bytes, bytes | None], object]
 """Takes a record's key and value, and returns None if it cannot say more than they do."""
 
 _DECODERS: Final[Mapping[str, Decoder]] = {
-    "__consumer_offsets": GroupRecordCodec().decode,
-    "__transaction_state": TransactionRecordCodec().decode,
-    "__queue_state": QueueRecordCodec().decode,
-    "__timers": ScheduleRecordCodec().decode,
+    GROUP_TOPIC: GroupRecordCodec().decode,
+    TRANSACTION_TOPIC: TransactionRecordCodec().decode,
+    QUEUE_TOPIC: QueueRecordCodec().decode,
+    SCHEDULE_TOPIC: ScheduleRecordCodec().decode,
     CATALOG_TOPIC: decode_stored_entry,
 }
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.coordinators.transactions.records import ContentRecord, IdRecord
 from logcluster.model.errors import CorruptMessage
+from logcluster.model.internal_topics import TRANSACTION_TOPIC
 from logcluster.model.transactions import is_token
 from logcluster.record.batch import BatchHeader, decode_records
 from logcluster.sim.invariants.context import Context

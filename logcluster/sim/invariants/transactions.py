@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from logcluster.broker.replication.partition import Partition
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import CorruptMessage
+from logcluster.model.internal_topics import TRANSACTION_TOPIC
 from logcluster.node.transactions import Transactions as TransactionsComponent
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlType, read_marker

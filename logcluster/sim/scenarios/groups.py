@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.client.client import Client
 from logcluster.client.group.coordinator import CoordinatorCalls
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.sim.scenarios.actors import CLIENT_OPTIONS, Actor
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions

@@ -7,7 +7,7 @@ from typing import Final, Literal
 from logcluster.client.client import Client
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
+from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.node.queues import Queues
 from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.actors import Actor

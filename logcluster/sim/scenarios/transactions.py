@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.client.transactions.transaction import Transaction
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC, TransactionCoordinator
+from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.model.errors import LogClusterError
+from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.echoes import Echoes, HeardCall, channels_of
 from logcluster.sim.scenarios.scenario import Scenario

@@ -14,11 +14,12 @@ from logcluster.core.coordinators.groups.classic_requests import (
     JoinResult,
     SyncGroup,
 )
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC, GroupCoordinator
+from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
 from logcluster.core.coordinators.groups.requests import GroupSettings, Topics
 from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL
 from logcluster.core.metadata.records import FeatureLevelRecord, TopicRecord
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.runtime.entropy import SeededEntropy
 from logcluster.wire.group_records import GroupRecordCodec
 from support.broker.coordinator_bench import Roles, make_partition

@@ -16,10 +16,6 @@ from logcluster.core.controller.requests import (
     DrainBroker,
     NewTopic,
 )
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import (
     InvalidConfig,
@@ -33,6 +29,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
     UnsupportedVersion,
 )
+from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 
 
 def create(bench, *topics, **options):

@@ -14,10 +14,11 @@ from support.broker.coordinator_broker import Broker, running
 from logcluster.broker.coordinators.queues import stored_queues
 from logcluster.broker.coordinators.queues.host import LocalQueueStates
 from logcluster.broker.coordinators.queues.stored_queues import StoredQueues
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC, QueueCoordinator
+from logcluster.core.coordinators.queues.coordinator import QueueCoordinator
 from logcluster.core.metadata.records import TopicRecord
 from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.queues import QueuePartitionKey
 
 Answer = TypeVar("Answer")

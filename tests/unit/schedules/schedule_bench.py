@@ -16,7 +16,7 @@ from logcluster.broker.coordinators.schedules.recurring_host import RecurringHos
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC, ScheduleCoordinator
+from logcluster.core.coordinators.schedules.coordinator import ScheduleCoordinator
 from logcluster.core.coordinators.schedules.records import schedule_key
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import (
@@ -28,6 +28,7 @@ from logcluster.core.metadata.records import (
 )
 from logcluster.model.errors import LogClusterError, NotLeaderOrFollower
 from logcluster.model.ids import TopicId
+from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.record.batch import decode_records, validate_batch
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope

@@ -17,10 +17,10 @@ from logcluster.apps.backup.state.sections import Pair, WriteSection
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.retry import RetryPolicy, retry
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError, NotReady, UnsupportedVersion
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import CUT_OWNER_SIZE_BYTES
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.window import for_each

@@ -9,13 +9,10 @@ from typing import Any, Final
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.dead_letters import groups_in, topics_of
 from logcluster.apps.backup.state.sections import Pair, WriteSection, encode_pairs
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.groups.records import OffsetRecord, PendingOffsetRecord
 from logcluster.core.coordinators.machine import RecordCodec
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import HistoryRecord, StateRecord
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.schedules.records import (
     DefinitionRecord,
     FlightRecord,
@@ -24,7 +21,6 @@ from logcluster.core.coordinators.schedules.records import (
     is_recurring,
     partition_of_timeline,
 )
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.coordinators.transactions.records import OpenRecord, PreparedRecord
 from logcluster.core.metadata.records import (
     AclRecord,
@@ -36,6 +32,7 @@ from logcluster.core.metadata.records import (
     UserRecord,
 )
 from logcluster.model.ids import TopicId
+from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 from logcluster.wire.group_records import GroupRecordCodec
 from logcluster.wire.queue_records import QueueRecordCodec
 from logcluster.wire.records import encode_batch

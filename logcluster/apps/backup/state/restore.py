@@ -16,12 +16,9 @@ from logcluster.apps.backup.state.translation import RestoredPartition, Translat
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.context import Context
 from logcluster.client.schedules.recurring import RecurringCalls
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC
 from logcluster.core.coordinators.machine import RecordCodec
-from logcluster.core.coordinators.queues.coordinator import QUEUE_TOPIC
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import StateRecord
-from logcluster.core.coordinators.schedules.coordinator import SCHEDULE_TOPIC
 from logcluster.core.coordinators.schedules.records import (
     DefinitionRecord,
     Flight,
@@ -30,10 +27,10 @@ from logcluster.core.coordinators.schedules.records import (
     is_recurring,
     schedule_name,
 )
-from logcluster.core.coordinators.transactions.coordinator import TRANSACTION_TOPIC
 from logcluster.core.coordinators.transactions.records import ContentRecord, OpenRecord, PreparedRecord
 from logcluster.model.errors import BackupDamaged, BackupRefused
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.invariants import invariant
 from logcluster.wire.group_records import GroupRecordCodec
 from logcluster.wire.queue_records import QueueRecordCodec

@@ -12,6 +12,7 @@ from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.schedules import SchedulePage
 from logcluster.client.schedules.calls import ScheduleId
+from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.runtime.fan_out import fan_out
 
@@ -28,7 +29,6 @@ SCAN_PARTITIONS_MAX: Final = 200
 SCAN_TIMEOUT_MS: Final = 5_000
 TOPICS_AT_A_TIME: Final = 8
 RECURRING_SHOWN: Final = 200
-_TIMERS: Final = "__timers"
 _NOTHING: Final = SchedulePage(records=(), count=0, next_after=None)
 
 routes = Routes()
@@ -44,7 +44,7 @@ class _TopicRow:
 
 async def may_have_schedules(ctx: Context) -> bool:
     """False if no record was ever scheduled. It saves a request for each partition."""
-    outcome = await ctx.attempt(ctx.client.admin.describe_replicas([_TIMERS]), timeout_ms=500)
+    outcome = await ctx.attempt(ctx.client.admin.describe_replicas([SCHEDULE_TOPIC]), timeout_ms=500)
     return outcome.value != []
 
 

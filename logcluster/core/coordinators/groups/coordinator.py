@@ -44,10 +44,9 @@ from logcluster.core.coordinators.groups.requests import (
 )
 from logcluster.core.coordinators.machine import Coordinator, Result
 from logcluster.model.errors import MemberIdRequired, RebalanceInProgress, UnknownMemberId
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.names import check_group_id
 from logcluster.model.transactions import Outcome, TransactionIdentity
-
-GROUP_TOPIC = "__consumer_offsets"
 
 
 class GroupCoordinator(Coordinator[Group, GroupStateRecord]):

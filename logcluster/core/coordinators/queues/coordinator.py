@@ -8,17 +8,15 @@ taken that version.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final
 
 from logcluster.core.coordinators.machine import Coordinator, Result
 from logcluster.core.coordinators.queues.parts import Part, removals_per_part
 from logcluster.core.coordinators.queues.queue_state import QueueState
 from logcluster.core.coordinators.queues.records import HistoryRecord, QueueRecord, StateRecord, StateValue
 from logcluster.model.errors import FencedQueueState, NonEmptyGroup
+from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
-
-QUEUE_TOPIC: Final = "__queue_state"
 
 
 class QueueCoordinator(Coordinator[QueueState, QueueRecord]):

@@ -29,10 +29,10 @@ from logcluster.core.coordinators.schedules.records import (
     is_recurring,
 )
 from logcluster.core.coordinators.schedules.timeline import Timeline
+from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.model.limits import KIB, SEQUENCE_MAX
 from logcluster.model.probes import probe
 
-SCHEDULE_TOPIC: Final = "__timers"
 END_REMEMBERED_MS: Final = 10 * 60 * 1000
 """For so long a request that comes again finds that its records are over."""
 FLIGHT_RECORDS_MAX: Final = 1_000

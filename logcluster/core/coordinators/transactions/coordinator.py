@@ -44,12 +44,12 @@ from logcluster.model.errors import (
     TransactionalIdNotFound,
 )
 from logcluster.model.ids import TopicIdPartition
+from logcluster.model.internal_topics import TRANSACTION_TOPIC
 from logcluster.model.limits import INSTANCE_ID_BYTES_MAX, TRANSACTION_EPOCH_MAX, TRANSACTION_PAUSE_MS_MAX
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity, name_of
 
-TRANSACTION_TOPIC: Final = "__transaction_state"
 COMPLETED_RETENTION_MS: Final = 1_000
 """An ended transaction whose producer begins no other one for so long is taken out of the log."""
 REASONS: Final[dict[EndCause, str]] = {

@@ -12,7 +12,7 @@ from support.broker.coordinator_bench import Roles, in_virtual_time, make_partit
 from support.broker.coordinator_broker import Broker, running
 
 from logcluster.broker.coordinators.groups.host import LocalGroupHost
-from logcluster.core.coordinators.groups.coordinator import GROUP_TOPIC, GroupCoordinator
+from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
 from logcluster.core.coordinators.groups.requests import (
     CommitItem,
     CommitOffsets,
@@ -30,6 +30,7 @@ from logcluster.model.errors import (
     UnsupportedVersion,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.wire.group_records import GroupRecordCodec
 
