@@ -61,7 +61,8 @@ class Following:
     def on_topics_changed(self) -> None:
         if not self.is_on:
             return
-        if self.cursors.follow(self._topics.topics, since_ms=self._clock.now_ms() - self._history_ms):
+        now_ms = self._clock.now_ms()
+        if self.cursors.follow(self._topics.topics, since_ms=now_ms - self._history_ms, now_ms=now_ms):
             self.save()
         self.follower.follow(self.cursors.offsets)
         self.progress.notify()

@@ -97,12 +97,14 @@ class Cursors:
         offsets: see `Cursor.offset`.
         served_through: see `Cursor.served_through`.
         is_unsaved: the stored cursors are behind.
+        retired: for partitions that were followed recently, the time at which that ended, as a `Cursor.offset`.
     """
 
     def __init__(self, journal: Journal) -> None:
         self.topics: tuple[str, ...] = ()
         self.offsets: dict[PartitionKey, int] = {}
         self.served_through: dict[PartitionKey, int] = {}
+        self.retired: dict[PartitionKey, int] = {}
         self.is_unsaved = False
         self._journal = journal
 
@@ -113,26 +115,29 @@ class Cursors:
 
     def save(self) -> None:
         """Record the cursors. The caller ends the journal's operation."""
-        cursors = tuple(Cursor(*key, offset, self.served_through.get(key, 0)) for key, offset in self.offsets.items())
+        offsets = self.retired | self.offsets  # after `restore`, `follow` separates them again
+        cursors = tuple(Cursor(*key, offset, self.served_through.get(key, 0)) for key, offset in offsets.items())
         self._journal.put(records.CURSORS, CursorsRecord(self.topics, cursors))
         self.is_unsaved = False
 
-    def follow(self, topics: Sequence[LogTopic], *, since_ms: int) -> bool:
+    def follow(self, topics: Sequence[LogTopic], *, since_ms: int, now_ms: int) -> bool:
         """Have a cursor for exactly the partitions of these topics, and return whether anything changed.
 
         A topic that was already named is read from its start if it is created or gains partitions. The history of a
-        newly named topic is skipped up to `since_ms`.
+        newly named topic is skipped up to `since_ms`, and so is what was read when the topic was last named: it would
+        replace the retained messages that other topics have received since.
         """
-        offsets = {
-            (topic.topic_id, partition): self.offsets.get(
-                (topic.topic_id, partition), 0 if topic.name in self.topics else -max(since_ms, 1)
-            )
-            for topic in topics
-            for partition in range(topic.partition_count)
-        }
+        history = -max(since_ms, 1)
+        offsets = {}
+        for topic in topics:
+            for key in ((topic.topic_id, partition) for partition in range(topic.partition_count)):
+                start = 0 if topic.name in self.topics else min(history, self.retired.get(key, history))
+                offsets[key] = self.offsets.get(key, start)
         names = tuple(topic.name for topic in topics)
         if names == self.topics and offsets == self.offsets:
             return False
+        ended = self.retired | {key: offset if offset < 0 else -now_ms for key, offset in self.offsets.items()}
+        self.retired = {key: offset for key, offset in ended.items() if key not in offsets and offset < history}
         self.topics, self.offsets = names, offsets
         self.served_through = {key: last for key, last in self.served_through.items() if key in offsets}
         return True
