@@ -14,7 +14,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.external import ExternalAddress
 from logcluster.model.ids import Endpoint
 from logcluster.model.moves import PartitionMove
@@ -309,6 +309,15 @@ class MetadataCache:
         if topic is not None:
             return topic_id not in {b"", topic.topic_id}
         return name in self._missing or self.was_deleted(name, topic_id)
+
+    def deletion_error(self, name: str, topic_id: bytes) -> LogClusterError | None:
+        """The error for settling or committing records of a topic that `is_gone`."""
+        if not self.is_gone(name, topic_id):
+            return None
+        hint = "its records are gone; continue with the next ones"
+        if name in self._topics:
+            return UnknownTopicId(f"topic {name!r} was deleted and recreated", hint=hint, topic=name)
+        return UnknownTopicOrPartition(f"topic {name!r} was deleted", hint=hint, topic=name)
 
     def was_deleted(self, name: str, topic_id: bytes) -> bool:
         """Whether this client knows of the topic's deletion, which a lagging broker may not have applied yet."""

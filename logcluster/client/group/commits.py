@@ -8,8 +8,14 @@ from typing import Final, NamedTuple
 
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership, to_assignment
-from logcluster.client.retry import Doubt
-from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed, UnstableOffsetCommit
+from logcluster.client.retry import Doubt, is_transient
+from logcluster.model.errors import (
+    LogClusterError,
+    TopicAuthorizationFailed,
+    UnknownTopicId,
+    UnknownTopicOrPartition,
+    UnstableOffsetCommit,
+)
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_from_detail
@@ -79,11 +85,25 @@ class Commits:
         """
         request = self._request(positions)
         request.transaction.CopyFrom(transaction_to_message(transaction))
+        deleted: LogClusterError | None = None
+
+        def first_error(response: pb.CommitOffsetsResponse) -> LogClusterError | None:
+            nonlocal deleted
+            error = _first_refusal(response)
+            if isinstance(error, UnknownTopicId | UnknownTopicOrPartition):
+                deleted = self._calls.deletion_error(positions)
+            return deleted or error
+
         async with self._lock:
             self._sequence += 1
             request.sequence = self._sequence
             await self._calls.call(
-                request.group, lambda stub: stub.CommitOffsets, request, timeout_ms=None, first_error=_first_refusal
+                request.group,
+                lambda stub: stub.CommitOffsets,
+                request,
+                timeout_ms=None,
+                first_error=first_error,
+                is_worth_it=lambda error: deleted is None and is_transient(error),
             )
 
     def _request(self, positions: Mapping[AssignedPartition, Position]) -> pb.CommitOffsetsRequest:

@@ -278,7 +278,9 @@ class Settler:
         room = TRACEBACKS_LENGTH_MAX
         for part in waiting:
             broker_id, length = self._broker_of(part.lease.place), len(part.outcome.traceback)
-            if broker_id is None or self._calls.get(broker_id, 0) >= CALLS_PER_BROKER_MAX or length > room:
+            if broker_id is None and (error := self._deletion_error(part.lease.place)):
+                self._end(part, error)
+            elif broker_id is None or self._calls.get(broker_id, 0) >= CALLS_PER_BROKER_MAX or length > room:
                 self._waiting.append(part)
             else:
                 room -= length
@@ -287,6 +289,9 @@ class Settler:
         for (broker_id, transaction, _, _), parts in by_call.items():
             self._calls[broker_id] = self._calls.get(broker_id, 0) + 1
             self._scope.spawn(self._send(broker_id, transaction, parts), name=f"settle-{broker_id}")
+
+    def _deletion_error(self, place: Place) -> LogClusterError | None:
+        return self._context.cache.deletion_error(place.topic, place.topic_id)
 
     def give_up_late(self) -> None:
         """Tell those who have waited for too long; called now and then."""

@@ -62,6 +62,7 @@ class FakeCalls:
         timeout_ms: int | None,
         first_error: Callable[[Any], LogClusterError | None] = lambda answer: None,
         on_failure: Callable[[LogClusterError], None] = lambda error: None,
+        is_worth_it: Callable[[LogClusterError], bool] = lambda error: False,
     ) -> Any:
         for failure in self.failed_attempts:
             on_failure(failure)
