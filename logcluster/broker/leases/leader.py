@@ -9,19 +9,17 @@ from typing import Final, cast
 from logcluster.broker.queues import waiting
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.broker.queues.stalls import OPEN_TRANSACTION_HINT
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.leases import Lease
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.receipts import issue_receipt, verify_receipt
-from logcluster.model.errors import PreconditionFailed, RequestTimedOut
+from logcluster.model.errors import RequestTimedOut
 from logcluster.model.limits import MIB
 from logcluster.model.queues import LateDelete, LeaseOutcome
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
 
 RESPONSE_SIZE_BYTES_MAX: Final = 12 * MIB
 """Only the first record of a response may exceed it."""
-TRANSACTION_POLL_MS: Final = 20
 READ_WAIT_MS: Final = 1_000
 """How long a request waits for the reader to reach the records that were committed before it."""
 
@@ -128,25 +126,9 @@ class LeaseLeader:
     async def purge(self, request: pb.PurgeUnfinishedRequest, timeout_ms: int) -> pb.PurgeUnfinishedResponse:
         """Finish all records that no worker's session holds. Cancellation: it may be done."""
         queue = self._queues.open(request.queue.group, request.queue)
-        deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        await self._await_transactions(queue, timeout_ms // 2)
-        remaining_ms = deadline_ms - self._clock.monotonic_ms()
+        remaining_ms = await waiting.prepare_purge(queue, self._queues.environment, timeout_ms=timeout_ms)
         await waiting.purge(queue, self._queues.environment, timeout_ms=remaining_ms, includes_leased=True)
         return pb.PurgeUnfinishedResponse()
-
-    async def _await_transactions(self, queue: QueuePartitionDriver, timeout_ms: int) -> None:
-        """Wait until no open transaction precedes an acknowledged record, because a purge cannot pass one."""
-        deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        await queue.require_core(timeout_ms=timeout_ms)
-        replica = queue.leadership.replica
-        end_offset = replica.high_watermark
-        while replica.last_stable_offset < end_offset:
-            if self._clock.monotonic_ms() >= deadline_ms:
-                raise PreconditionFailed(
-                    "nothing was purged, because an open transaction has written to the queue",
-                    hint=f"try again when it has ended; {OPEN_TRANSACTION_HINT}",
-                )
-            await self._clock.sleep_ms(TRANSACTION_POLL_MS)  # `changed` is silent while the reader has enough
 
     async def _caught_up(
         self, name: pb.LedPartition, count: int, timeout_ms: int

@@ -11,6 +11,7 @@ from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.reading import STORE_ERRORS, STORE_WAIT_MS
 from logcluster.broker.queues.requeueing import requeue
+from logcluster.broker.queues.waiting import prepare_purge
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import remote_source
@@ -198,9 +199,10 @@ class QueueInspector:
             ) from None
 
     async def purge(self, group: str, item: NamesPartition, *, timeout_ms: int) -> int:
-        """As `LocalQueues.purge`, but raises QueueNotFound instead of creating a queue."""
-        await self._find(group, item, timeout_ms=timeout_ms)
-        return await self._queues.purge(group, item, timeout_ms=timeout_ms)
+        """As `LocalQueues.purge`, but waits for open transactions, and raises QueueNotFound for a missing queue."""
+        queue = await self._find(group, item, timeout_ms=timeout_ms)
+        remaining_ms = await prepare_purge(queue, self._queues.environment, timeout_ms=timeout_ms)
+        return await self._queues.purge(group, item, timeout_ms=remaining_ms)
 
     async def _existing(self, group: str, leadership: Leadership, *, timeout_ms: int) -> QueuePartitionDriver | None:
         loaded = self._queues.loaded(group, leadership)

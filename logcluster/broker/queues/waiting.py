@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from logcluster.broker.queues.environment import Environment
+from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.waiting import RecordCounts
@@ -42,6 +43,19 @@ async def purge(
         queue.look_again()
         await queue.keep()
     return purged
+
+
+async def prepare_purge(queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int) -> int:
+    """Wait for open transactions, which a purge cannot pass, and return the time that is left for it."""
+    clock, replica = environment.clock, queue.leadership.replica
+    deadline_ms = clock.monotonic_ms() + timeout_ms
+
+    async def offsets() -> tuple[int, int]:
+        await queue.require_core(timeout_ms=timeout_ms // 2)
+        return replica.last_stable_offset, replica.high_watermark
+
+    await await_transactions(offsets, clock, refusal="nothing was purged", timeout_ms=timeout_ms // 2)
+    return max(1, deadline_ms - clock.monotonic_ms())
 
 
 @asynccontextmanager

@@ -92,6 +92,9 @@ class Consuming(Protocol):
     async def count(self, queue: NamedQueue, *, is_use: bool = False) -> QueueCounts:
         """Count messages and consumers. `is_use` restarts the queue's `expires_ms`."""
 
+    async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
+        """Wait until `count` includes every message that is confirmed now. Raises PreconditionFailed after a while."""
+
     async def purge(self, queue: NamedQueue) -> int:
         """Remove the ready messages, and return their number."""
 

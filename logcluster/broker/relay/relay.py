@@ -172,6 +172,11 @@ class BrokerRelay:
                 raise not_found(queue.virtual_host, queue.name) from None
             raise
 
+    async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
+        """See `Consuming.await_transactions`."""
+        if queue.owner is None:
+            await self._durable.await_transactions(queue, refusal=refusal)
+
     async def purge(self, queue: NamedQueue) -> int:
         """See `Consuming.purge`."""
         if queue.owner is None:

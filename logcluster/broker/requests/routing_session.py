@@ -209,6 +209,8 @@ class RoutingSession:
         await self._catalog.ready()
         try:
             queue = self._find_usable_queue(name)
+            if if_empty:
+                await self._relay.await_transactions(queue, refusal=f"queue '{name}' was not deleted")
             counts = await self._relay.count(queue)
         except QueueNotFound:
             return 0

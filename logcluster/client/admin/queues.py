@@ -317,6 +317,7 @@ class QueueAdmin:
             QueueNotFound: The group has no queue on one of these topics. Nothing was purged.
             TopicAuthorizationFailed: The caller is not authorized for a topic of the group.
             CoordinatorNotAvailable: A coordinator is offline, so not all partitions are known. Nothing was purged.
+            PreconditionFailed: A transaction that has written to a partition stayed open. Nothing was purged.
             RequestTimedOut: Only some partitions may have been purged. A purge with an unknown outcome is not retried,
                 because that would also discard the records that have arrived since.
 

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.relay.consuming.attachment import Attachment
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.consuming.holders import DurableHolder
@@ -99,10 +100,22 @@ class DurableConsuming:
             consumer_count=event.consumer_count,
         )
 
+    async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
+        """See `Consuming.await_transactions`. The leader does not wait, because that would hold up the consumers."""
+
+        async def offsets() -> tuple[int, int]:
+            attachment = self._attachment(queue)
+            event = await attachment.call(attachment.request(Operation(kind=Operation.KIND_COUNT)))
+            return event.last_stable_offset, event.high_watermark
+
+        if not standby_source_of(self._topic(queue)):
+            await await_transactions(offsets, self._environment.clock, refusal=refusal)
+
     async def purge(self, queue: NamedQueue) -> int:
         """See `Consuming.purge`."""
         check_writable(self._topic(queue))
-        await self.count(queue)  # a purge is sent only once, so first wait for a leader that responds
+        # A purge is sent only once, so this also serves to find a leader that responds.
+        await self.await_transactions(queue, refusal="nothing was purged")
         attachment = self._attachment(queue)
         return (await attachment.call(attachment.request(Operation(kind=Operation.KIND_PURGE)))).ready_count
 

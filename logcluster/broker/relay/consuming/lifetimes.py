@@ -15,6 +15,8 @@ from logcluster.model.routing.entries import NamedQueue
 RETURN_MS: Final = 3_000
 """How long a new leader waits for a consumer before it deletes an auto-delete queue that has had one."""
 RETRY_MS: Final = 1_000
+WORKER_CHECK_MS: Final = 3_000
+"""How often an auto-delete queue is checked while only workers of other protocols use it. They leave unnoticed."""
 CHECKS_AT_ONCE_MAX: Final = 16
 CHECK_PAUSE_MS: Final = 20
 

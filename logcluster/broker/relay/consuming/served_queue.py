@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.broker.relay.consuming.dispatch import Dispatch
 from logcluster.broker.relay.consuming.environment import Environment
-from logcluster.broker.relay.consuming.lifetimes import RETRY_MS, RETURN_MS, Lifetimes
+from logcluster.broker.relay.consuming.lifetimes import RETRY_MS, RETURN_MS, WORKER_CHECK_MS, Lifetimes
 from logcluster.broker.relay.consuming.messages import Event, Operation
 from logcluster.broker.relay.consuming.roll_call import RollCall
 from logcluster.broker.relay.consuming.stock import Stock
@@ -377,6 +377,8 @@ class ServedQueue:
             ready_count=ready_count,
             unacknowledged_count=held_count,
             consumer_count=self._consumer_count(),
+            last_stable_offset=replica.last_stable_offset,
+            high_watermark=replica.high_watermark,
         )
 
     def _consumer_count(self) -> int:
@@ -426,12 +428,16 @@ class ServedQueue:
     async def _on_consumer_left(self, dispatch: Dispatch) -> None:
         if not dispatch.consumers:
             self._lifetimes.use(self.topic_id)
-            if self._queue.is_auto_delete:
+            if self._queue.is_auto_delete and self._consumer_count():
+                self._lifetimes.check_in(self.topic_id, WORKER_CHECK_MS)
+            elif self._queue.is_auto_delete:
                 await self._delete("auto-delete")
 
     async def _check_lifetime(self) -> None:
         if self._consumer_count():
             self._lifetimes.use(self.topic_id)
+            if self._queue.is_auto_delete and not (self._dispatch and self._dispatch.consumers):
+                self._lifetimes.check_in(self.topic_id, WORKER_CHECK_MS)
         elif self._lifetimes.has_expired(self.topic_id):
             await self._delete("expired")
         elif self._queue.is_auto_delete and await self._had_consumer():

@@ -264,6 +264,8 @@ class LinkEvent(_message.Message):
     BATCHES_FIELD_NUMBER: _builtins.int
     HANDS_FIELD_NUMBER: _builtins.int
     DOUBTFUL_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_STABLE_OFFSET_FIELD_NUMBER: _builtins.int
+    HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
     kind: Global___LinkEvent.Kind.ValueType
     handle: _builtins.int
     sequence: _builtins.int
@@ -274,6 +276,9 @@ class LinkEvent(_message.Message):
     consumer_count: _builtins.int
     doubtful_offset: _builtins.int
     """DELIVERY: an earlier leader may have delivered the messages below this offset."""
+    last_stable_offset: _builtins.int
+    """COUNT: the messages between these offsets are behind an open transaction, and are not counted."""
+    high_watermark: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
@@ -296,10 +301,12 @@ class LinkEvent(_message.Message):
         batches: _abc.Iterable[_builtins.bytes] | None = ...,
         hands: _abc.Iterable[Global___Hand] | None = ...,
         doubtful_offset: _builtins.int = ...,
+        last_stable_offset: _builtins.int = ...,
+        high_watermark: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "consumer_count", b"consumer_count", "doubtful_offset", b"doubtful_offset", "error", b"error", "handle", b"handle", "hands", b"hands", "holder_id", b"holder_id", "kind", b"kind", "ready_count", b"ready_count", "sequence", b"sequence", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "consumer_count", b"consumer_count", "doubtful_offset", b"doubtful_offset", "error", b"error", "handle", b"handle", "hands", b"hands", "high_watermark", b"high_watermark", "holder_id", b"holder_id", "kind", b"kind", "last_stable_offset", b"last_stable_offset", "ready_count", b"ready_count", "sequence", b"sequence", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
