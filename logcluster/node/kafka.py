@@ -115,6 +115,7 @@ class Kafka(Component):
         changes, metadata = context.admin.repeating(), MetadataRequests(access=access)
         automatic = AutomaticTopics(
             changes,
+            image=context.image,
             is_on=config.kafka.auto_create_topics_enable,
             clock=clock,
             scope=scope,

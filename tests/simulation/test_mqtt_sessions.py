@@ -390,6 +390,16 @@ async def test_a_newly_mapped_topic_is_created_while_no_mqtt_client_is_connected
     await cluster.wait(lambda: "new" in cluster.nodes[0].node.context.image().topic_ids)
 
 
+@scenario()
+async def test_an_mqtt_mapping_does_not_take_the_name_of_a_queue(cluster):
+    await (await cluster.connect("device")).close()
+    async with cluster.world.connect(cluster.world.driver) as client:
+        await client.admin.routing.create_virtual_host("shop")
+        await client.admin.alter_settings({"mqtt.topics": "a=amqp.jobs,b=plain"})
+        await cluster.world.sleep_ms(2_000)
+        assert {*await client.admin.list_topics()} == {"mqtt", "plain"}
+
+
 @scenario(topics="t=old")
 async def test_the_former_mqtt_mapping_is_read_for_a_while_after_a_change(cluster):
     cluster.monkeypatch.setattr(log_topics, "FORMER_RULES_MS", 2_000)
@@ -405,6 +415,37 @@ async def test_the_former_mqtt_mapping_is_read_for_a_while_after_a_change(cluste
     await cluster.world.sleep_ms(500)
     assert device.payloads == [b"mapped", b"in flight"]
     assert [record.value for record in await cluster.logged("new")] == [b"mapped"]
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_returning_to_a_former_mqtt_mapping_does_not_revive_retained_messages(monkeypatch, is_restarted):
+    @scenario(topics="a/#=old")
+    async def run(cluster):
+        cluster.monkeypatch.setattr(log_topics, "FORMER_RULES_MS", 2_000)
+
+        async def remap(topic):
+            async with cluster.world.connect(cluster.world.driver) as client:
+                await client.admin.alter_settings({"mqtt.topics": f"a/#={topic}"})
+            await cluster.world.sleep_ms(5_000)
+
+        device = await cluster.connect("device")
+        await device.publish("a/door", b"open", retain=True)
+        await device.publish("a/alarm", b"on", retain=True)
+        await remap("new")
+        await device.publish("a/door", b"locked", retain=True)
+        await device.publish("a/alarm", b"", retain=True)
+        await device.close()
+        for node in cluster.nodes.values() if is_restarted else ():
+            await node.stop()
+            node.start()
+            await cluster.wait(lambda node=node: node.is_active)
+        await remap("old")
+        subscriber = await cluster.connect("subscriber")
+        await subscriber.subscribe("a/+")
+        await cluster.world.sleep_ms(1_000)
+        assert subscriber.payloads == [b"locked"]
+
+    run(monkeypatch)
 
 
 def count_instances(*kinds):

@@ -14,13 +14,14 @@ from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
 from logcluster.core.metadata.feature_levels import CATALOG_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.metadata.named_queues import check_automatic_topic
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.mqtt.cursors import LogTopic
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.topics import TopicMap, check_name
 from logcluster.model.caller import THIS_NODE
-from logcluster.model.errors import LogClusterError, TopicAlreadyExists
+from logcluster.model.errors import InvalidTopic, LogClusterError, TopicAlreadyExists
 from logcluster.model.hashing import murmur2
 from logcluster.runtime.event_log import get_logger
 
@@ -164,8 +165,10 @@ class LogTopics:
         """Try to create the missing log topics, unless that has just failed."""
         clock = self._environment.clock
         async with self._lock:
-            missing = self._missing()
-            if not missing or clock.monotonic_ms() < self._retry_at_ms:
+            if clock.monotonic_ms() < self._retry_at_ms:
+                return
+            missing = [name for name in self._missing() if self._may_create(name)]
+            if not missing:
                 return
             self.is_creating = True
             try:
@@ -175,6 +178,15 @@ class LogTopics:
                 self._retry_at_ms = clock.monotonic_ms() + CREATE_PAUSE_MS
             finally:
                 self.is_creating = False
+
+    def _may_create(self, name: str) -> bool:
+        try:
+            check_automatic_topic(self._environment.metadata.image, name)
+        except InvalidTopic as error:
+            log.warning("mqtt_topic_not_created", topics=[name], error=error.message)
+            self._retry_at_ms = self._environment.clock.monotonic_ms() + CREATE_PAUSE_MS
+            return False
+        return True
 
     async def _create(self, names: list[str]) -> None:
         partitions, config = self._environment.settings().partitions, {"max.message.bytes": str(MESSAGE_BYTES_MAX)}

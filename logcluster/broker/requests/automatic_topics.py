@@ -7,12 +7,15 @@ most one request in flight to the controller, and pauses briefly after a rejecti
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Callable
 from typing import Final, cast
 
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.named_queues import check_automatic_topic
 from logcluster.model.caller import Caller
-from logcluster.model.errors import LogClusterError, TopicAlreadyExists
+from logcluster.model.errors import InvalidTopic, LogClusterError, TopicAlreadyExists
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC, is_internal
 from logcluster.model.names import check_topic_name, refuse_internal
 from logcluster.runtime.clock import Clock
@@ -41,8 +44,16 @@ class AutomaticTopics:
     """
 
     def __init__(
-        self, changes: AdminRequests, *, is_on: bool, clock: Clock, scope: TaskScope, partitions: int = 0
+        self,
+        changes: AdminRequests,
+        *,
+        image: Callable[[], MetadataImage],
+        is_on: bool,
+        clock: Clock,
+        scope: TaskScope,
+        partitions: int = 0,
     ) -> None:
+        self._image = image
         self._partitions = partitions
         self._changes = changes
         self._is_on = is_on
@@ -72,6 +83,12 @@ class AutomaticTopics:
         if not self._is_on or is_internal(name):
             return
         self._changes.check(caller, CreateTopics(topics=(NewTopic(name=name),)))
+        try:
+            check_automatic_topic(self._image(), name)
+        except InvalidTopic as error:
+            # The topic stays unknown, so the client's records wait for the queue to be created again.
+            self._log_rejection(name, error)
+            return
         if name in self._wanted or len(self._wanted) >= WAITING_MAX:
             return
         self._forget_old_answers()

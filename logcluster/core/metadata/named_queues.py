@@ -11,7 +11,7 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import STALE, standby_source_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import FIFO_SUFFIX, PRIORITY_DEFAULT, TOPIC_PREFIX, mirrored
-from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, LogClusterError
+from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, InvalidTopic, LogClusterError
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.queues import QueuePolicy
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
@@ -30,6 +30,19 @@ def is_named_queue(image: MetadataImage, name: str) -> bool:
         and not topic.config.get("restore.id")
         and image.group_config(name).get("queue.redelivery") == "plain"
     )
+
+
+def check_automatic_topic(image: MetadataImage, name: str) -> None:
+    """Refuse to create a topic automatically that would take the name of a queue, which could then not be declared.
+
+    Raises:
+        InvalidTopic: the name has a prefix of named queues, and the cluster uses such queues.
+    """
+    if name.startswith(NAMED_QUEUE_PREFIXES) and image.topic_by_name(CATALOG_TOPIC) is not None:
+        raise InvalidTopic(
+            f"topic {name!r} is not created automatically, because its name is that of an AMQP or SQS queue",
+            hint="create the queue, or an ordinary topic with `logcluster topic create`",
+        )
 
 
 def is_cloud_queue(image: MetadataImage, name: str) -> bool:

@@ -93,7 +93,13 @@ class Broker:
         self.cluster = cluster or Cluster()
         self.clock = Clock()
         self.scope = TaskScope("test")
-        automatic = AutomaticTopics(self.cluster.requests, is_on=is_automatic, clock=self.clock, scope=self.scope)
+        automatic = AutomaticTopics(
+            self.cluster.requests,
+            image=lambda: self.cluster.image,
+            is_on=is_automatic,
+            clock=self.clock,
+            scope=self.scope,
+        )
         given = image or (lambda: self.cluster.image)
         brokers = KafkaBrokers(given if callable(given) else lambda: given, broker_id=1)
         self.served = KafkaMetadataRequests(
@@ -328,7 +334,12 @@ async def test_who_asks_for_very_many_topics_has_to_ask_again() -> None:
 async def test_an_automatic_topic_gets_the_configured_partition_count() -> None:
     broker = Broker()
     automatic = AutomaticTopics(
-        broker.cluster.requests, is_on=True, clock=broker.clock, scope=broker.scope, partitions=4
+        broker.cluster.requests,
+        image=lambda: broker.cluster.image,
+        is_on=True,
+        clock=broker.clock,
+        scope=broker.scope,
+        partitions=4,
     )
     automatic.want(CALLER, "new")
     await broker.until_made()
