@@ -15,13 +15,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.admin.calls import AdminCalls
-from logcluster.client.admin.dead_letter_topics import cloud_queue_listings, is_cloud_queue
+from logcluster.client.admin.dead_letter_topics import cloud_queue_listings, is_amqp_queue, is_cloud_queue
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord, RecordsLost
 from logcluster.client.redrive.survey import Survey
-from logcluster.client.redrive.targets import RedriveTargets
+from logcluster.client.redrive.targets import RedriveTargets, compacted_topics
 from logcluster.client.redrive.undecided import UndecidedOffsets
 from logcluster.client.redrive.values import (
     DeadLetter,
@@ -151,7 +151,8 @@ class DeadLetters:
         """Send undecided dead letters back to their original partitions, each exactly once.
 
         The copies have no history headers, but get a `dlq.redrive-count` header. Every group that reads the topic
-        receives them. A dead letter is sent only to a topic that its group reads or that `where` names.
+        receives them. A dead letter is sent only to a topic that its group reads or that `where` names. In a
+        compacted topic, a copy replaces any newer value of its key.
 
         Dead letters that are written during the call are not included. After an interruption, call this method again to
         continue.
@@ -202,7 +203,7 @@ class DeadLetters:
                 hint=f"{error.hint}; to reach only the group's own queue, use --only-group (`only_group=True`)",
             ) from error
         others = {name: tuple(sorted(groups - {group})) for name, groups in readers.items() if groups - {group}}
-        return replace(receipt, other_groups=others)
+        return replace(receipt, other_groups=others, compacted_topics=await compacted_topics(admin, receipt.topics))
 
     async def purge(
         self,
@@ -376,6 +377,12 @@ class DeadLetters:
         work.receipt = DeadLetterReceipt(group=group, topic=name, is_dry_run=dry_run)
         if name == work.to:
             raise InvalidRequest(f"dead letters cannot be redriven to {name!r}, which is their dead-letter topic")
+        if await is_amqp_queue(self._client.admin, name):
+            raise InvalidRequest(
+                f"the dead letters of {group!r} are messages of the AMQP queue in topic {name!r}, whose consumers "
+                "would receive the marks of a redrive or purge",
+                hint="consume them from that queue",
+            )
         if not await self._exists(name):
             if await is_cloud_queue(self._client.admin, group):  # `groups` lists it if it is a dead-letter queue
                 raise InvalidRequest(

@@ -68,7 +68,8 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         """Send undecided dead letters back to their original partitions, each exactly once.
 
         The copies have no history headers, but get a `dlq.redrive-count` header. Every group that reads the topic
-        receives them. A dead letter is sent only to a topic that its group reads or that `where` names.
+        receives them. A dead letter is sent only to a topic that its group reads or that `where` names. In a
+        compacted topic, a copy replaces any newer value of its key.
 
         Dead letters that are written during the call are not included. After an interruption, call this method again to
         continue.

@@ -279,3 +279,12 @@ async def test_a_preview_that_cannot_list_the_other_groups_names_the_alternative
         with pytest.raises(CoordinatorNotAvailable, match=r"(?s)which other groups.*--only-group"):
             await client.dead_letters.redrive("g", dry_run=True)
         assert (await client.dead_letters.redrive("g", only_group=True)).count == 1
+
+
+@simulated
+async def test_a_preview_names_compacted_destinations(world, client):
+    await client.admin.create_topic("table", partitions=1, config={"cleanup.policy": "compact"})
+    await send(client, "jobs", b"bad", key=b"k")
+    await work(world, client, "g", rejects=[b"bad"])
+    assert (await client.dead_letters.redrive("g", dry_run=True)).compacted_topics == ()
+    assert (await client.dead_letters.redrive("g", to="table", dry_run=True)).compacted_topics == ("table",)

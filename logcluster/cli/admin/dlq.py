@@ -141,8 +141,9 @@ async def redrive(
     By default, a copy of each record is written to its source partition, where every reader of the topic receives it.
     The source topic must be one that the group reads, or be named with `--where topic=NAME`.
 
-    Before writing copies, the command lists the other groups that will receive them (those that you may describe) and,
-    on a terminal, asks for confirmation. Afterwards it reports how many dead letters went to each topic, and why any
+    Before writing copies, the command lists the other groups that will receive them (those that you may describe),
+    and compacted topics, in which a copy replaces newer values of its key. On a terminal, it then asks for
+    confirmation. Afterwards it reports how many dead letters went to each topic, and why any
     were skipped. Skipped dead letters stay, and do not change the exit code; with `-o json`, `left` counts them.
 
     If the command is interrupted, run it again to continue. No copy is written twice; with --only-group, up to 500
@@ -156,13 +157,18 @@ async def redrive(
             client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
         )
         other_groups: Mapping[str, tuple[str, ...]] = {}
+        compacted: tuple[str, ...] = ()
         if dry_run or not only_group:
             with _reporting_progress(f"counting dead letters of {group}", "counted") as on_progress:
                 receipt = await send(dry_run=True, on_progress=on_progress)
-            other_groups = receipt.other_groups
+            other_groups, compacted = receipt.other_groups, receipt.compacted_topics
             _name_other_groups(group, other_groups)
+            for name in compacted:
+                note(f"warning: {name} is compacted, so the copies replace any newer values of their keys")
         if not dry_run:
-            if other_groups:
+            if compacted:
+                require_yes(settings, "Send the records anyway?", yes=yes)
+            elif other_groups:
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
             with _reporting_progress(f"redriving dead letters of {group}", "redrove") as on_progress:
                 receipt = await send(dry_run=False, on_progress=on_progress)

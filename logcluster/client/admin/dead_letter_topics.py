@@ -10,6 +10,7 @@ from logcluster.client.redrive.values import DeadLetterListing
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import InvalidConfig, QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
+from logcluster.model.routing.entries import RESOURCE_PREFIXES
 
 TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE_BYTES_MAX)}
 """The same settings that brokers use for the dead-letter topics of queues."""
@@ -35,8 +36,15 @@ async def is_cloud_queue(admin: Admin, topic: str) -> bool:
 
     If the caller may not read the topic's settings, its name decides.
     """
-    if not topic.startswith(TOPIC_PREFIX):
-        return False
+    return topic.startswith(TOPIC_PREFIX) and await _is_named_queue(admin, topic)
+
+
+async def is_amqp_queue(admin: Admin, topic: str) -> bool:
+    """As `is_cloud_queue`, for an AMQP queue."""
+    return topic.startswith(RESOURCE_PREFIXES) and await _is_named_queue(admin, topic)
+
+
+async def _is_named_queue(admin: Admin, topic: str) -> bool:
     try:
         setting = (await admin.describe_config(topic)).get("queue.group")
     except UnknownTopicOrPartition:

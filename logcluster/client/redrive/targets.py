@@ -6,6 +6,8 @@ rights. So a letter only returns to a topic that its group reads, or that the op
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 from logcluster.client.admin.cluster import Admin
@@ -16,6 +18,16 @@ from logcluster.record.dead_letters import LetterHistory
 
 DENIED: Final = "not authorized to access topic"
 DELETED: Final = "the original record is no longer in the log; redrive it with `--to TOPIC`, or to all groups"
+
+
+async def compacted_topics(admin: Admin, topics: Iterable[str]) -> tuple[str, ...]:
+    """The topics in which a copy would replace newer values of its key. Unreadable settings count as not compacted."""
+    found = []
+    for topic in sorted(topics):
+        with suppress(TopicAuthorizationFailed):
+            if "compact" in (await admin.describe_config(topic))["cleanup.policy"].value:
+                found.append(topic)
+    return tuple(found)
 
 
 class RedriveTargets:

@@ -68,6 +68,8 @@ class DeadLetterReceipt:
     """For the dry run of a redrive, the other groups that would also receive the records, by topic."""
     is_stopped: bool = False
     """Whether `should_stop` ended the call early."""
+    compacted_topics: tuple[str, ...] = ()
+    """For the dry run of a redrive, the destinations in which the copies would replace newer values of their keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,6 +32,7 @@ class FakeLetters:
         self.calls: list[tuple[str, str, dict[str, Any]]] = []
         self.failure: Exception | None = None
         self.other_groups = {}
+        self.compacted_topics = ()
         self.left = {"old-0 does not exist": 2}
 
     async def groups(self, *, allow_partial: bool) -> list[DeadLetterListing]:
@@ -63,6 +64,7 @@ class FakeLetters:
             left=self.left,
             is_dry_run=options["dry_run"],
             other_groups=self.other_groups if options["dry_run"] else {},
+            compacted_topics=self.compacted_topics,
         )
         on_progress(receipt)
         if self.failure is not None and not options["dry_run"]:
@@ -129,6 +131,18 @@ def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
         "dry_run": True,
         "other_groups": {},
     }
+
+
+def test_a_redrive_to_a_compacted_topic_warns_and_asks(letters, monkeypatch):
+    letters.compacted_topics = ("jobs",)
+
+    def decline(*_, **__):
+        raise typer.Abort
+
+    monkeypatch.setattr(dlq, "require_yes", decline)
+    result = run("redrive", "workers")
+    assert result.exit_code != 0 and "jobs is compacted" in result.output
+    assert [options["dry_run"] for _, _, options in letters.calls] == [True]
 
 
 def test_other_groups_are_named_before_anything_is_sent(letters, monkeypatch):

@@ -1,0 +1,139 @@
+"""A queue that several protocols use at once: transactions, native workers and deletion under live clients."""
+
+import asyncio
+
+import pytest
+from support.sim.relays import Relays
+
+from logcluster.broker.requests.automatic_topics import AutomaticTopics
+from logcluster.model.caller import THIS_NODE
+from logcluster.model.errors import InvalidRequest, LogClusterError, PreconditionFailed
+from logcluster.runtime.scope import TaskScope
+
+
+def scenario(script):
+    def test():
+        async def main(cluster):
+            async with cluster.world.connect(cluster.world.driver) as client:
+                await script(cluster, client)
+
+        Relays(brokers=1, settings={"groups.initial_rebalance_delay_ms": 0}).run(main)
+
+    return test
+
+
+@scenario
+async def test_a_queue_with_messages_behind_an_open_transaction_is_not_empty(cluster, client):
+    queue = await cluster.declare("q")
+    async with client.producer(transactional_id="t") as producer, producer.transaction() as transaction:
+        await transaction.send(queue.topic, b"uncommitted")
+        await cluster.store(0, queue, [b"confirmed"])
+        with pytest.raises(PreconditionFailed, match="open transaction"):
+            await client.admin.routing.delete_queue("q", if_empty=True)
+    assert await cluster.log_of(queue) == [b"uncommitted", b"confirmed"]
+
+
+async def purge_across_a_transaction(cluster, client, queue, purge):
+    await cluster.store(0, queue, [b"before"])
+    await cluster.count(0, queue)
+    async with client.producer(transactional_id="t") as producer:
+        async with producer.transaction() as transaction:
+            await transaction.send(queue.topic, b"uncommitted")
+            await cluster.store(0, queue, [b"behind"])
+            with pytest.raises(PreconditionFailed, match="open transaction"):
+                await purge()
+            assert (await cluster.count(0, queue)).ready_count == 1, "nothing was purged"
+            purging = asyncio.ensure_future(purge())
+            await asyncio.sleep(1)
+        assert await purging == 3
+
+
+@scenario
+async def test_an_amqp_purge_waits_for_an_open_transaction_or_is_refused(cluster, client):
+    queue = await cluster.declare("q")
+    await purge_across_a_transaction(cluster, client, queue, lambda: client.admin.routing.purge_queue("q"))
+
+
+@scenario
+async def test_a_native_purge_waits_for_an_open_transaction_or_is_refused(cluster, client):
+    queue = await cluster.declare("q")
+    await purge_across_a_transaction(cluster, client, queue, lambda: client.admin.queues.purge(queue.topic))
+
+
+@scenario
+async def test_an_auto_delete_queue_stays_until_its_native_workers_have_left_too(cluster, client):
+    queue = await cluster.declare("q", is_auto_delete=True)
+    consumer, _ = await cluster.consume(0, queue)
+    async with client.queue(queue.topic, group=queue.topic) as worker:
+        assert await worker.read(1, timeout_ms=1_000) == []
+        cluster.call(0, consumer.close)
+        await asyncio.sleep(20)
+        await cluster.store(0, queue, [b"for the worker"])
+        await worker.ack(await worker.read(1))
+    await cluster.wait(lambda: queue.topic not in cluster.nodes[0].node.context.image().topic_ids)
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+@pytest.mark.parametrize("way", ["ack", "transactional-ack", "transactional-offsets"])
+def test_settling_a_record_of_a_deleted_topic_fails_at_once(way, is_recreated):
+    async def script(cluster, client):
+        await client.admin.create_topic("jobs", partitions=1)
+        await client.admin.create_topic("results", partitions=1)
+        async with client.producer() as producer:
+            await producer.send("jobs", b"old")
+        is_consumer = way == "transactional-offsets"
+        source = (
+            client.consumer("jobs", group="g", start="earliest") if is_consumer else client.queue("jobs", group="g")
+        )
+        async with source as reader, client.producer(transactional_id="t") as producer:
+            records = await reader.read(1)
+            async with cluster.world.connect(cluster.world.driver) as other:
+                await other.admin.delete_topic("jobs")
+                if is_recreated:
+                    await other.admin.create_topic("jobs", partitions=1)
+
+            async def settle():
+                if way == "ack":
+                    return await reader.ack(records)
+                async with producer.transaction(reader if is_consumer else None) as transaction:
+                    await transaction.send("results", b"result")
+                    if not is_consumer:
+                        await transaction.ack(records)
+
+            began_ms = cluster.world.now_ms
+            with pytest.raises(LogClusterError, match="'jobs' was deleted") as raised:
+                await settle()
+            assert raised.value.definite and cluster.world.now_ms - began_ms < 10_000
+
+    scenario(script)()
+
+
+@pytest.mark.parametrize("name", ["amqp.jobs", "sqs.jobs"])
+def test_no_topic_is_created_automatically_under_the_name_of_a_queue(name):
+    async def script(cluster, client):
+        node = cluster.nodes[0]
+        context = node.node.context
+
+        async def request(*names):
+            async with TaskScope("test") as scope:
+                automatic = AutomaticTopics(
+                    context.admin, image=context.image, is_on=True, clock=context.clock, scope=scope
+                )
+                for one in names:
+                    automatic.want(THIS_NODE, one)
+                await asyncio.sleep(2)
+
+        await cluster.on(0, request(f"{name}-without-queues"))
+        await cluster.declare("other")
+        await cluster.on(0, request(name, "plain"))
+        assert {*await client.admin.list_topics()} == {f"{name}-without-queues", "amqp.other", "plain"}
+
+    scenario(script)()
+
+
+@scenario
+async def test_the_marks_of_a_redrive_or_purge_are_not_written_to_an_amqp_queue(cluster, client):
+    queue = await cluster.declare("letters")
+    for settle in (client.dead_letters.redrive, client.dead_letters.purge):
+        with pytest.raises(InvalidRequest, match="AMQP queue"):
+            await settle("g", topic=queue.topic)
