@@ -15,7 +15,7 @@ from logcluster.broker.replication.sizes import total_size_bytes
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.rights.storage import TopicPrefixes, storage_quotas
 from logcluster.model.errors import StorageQuotaExceeded
-from logcluster.model.internal_topics import is_internal
+from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.runtime.event_log import get_logger
 
 PARTITIONS_PER_HEARTBEAT: Final = 250
@@ -76,7 +76,7 @@ class StorageQuotas:
                 continue
             prefixes = self._prefixes_of.get(partition.topic)
             if prefixes is None:
-                found = () if is_internal(partition.topic) else tuple(self._prefixes.of(partition.topic))
+                found = () if _is_exempt(partition.topic) else tuple(self._prefixes.of(partition.topic))
                 prefixes = self._prefixes_of[partition.topic] = found
             if prefixes:
                 size_bytes = total_size_bytes(partition.replica)
@@ -129,7 +129,7 @@ class StorageQuotas:
         Raises:
             StorageQuotaExceeded: there is none.
         """
-        for prefix in self.exhausted.of(topic):
+        for prefix in () if _is_exempt(topic) else self.exhausted.of(topic):
             is_reserved = prefix in self._reserved
             if is_reserved and has_waited:
                 continue
@@ -141,3 +141,8 @@ class StorageQuotas:
                 topic_prefix=prefix,
                 size_bytes_max=int(self._quotas.get(prefix, 0)),
             )
+
+
+def _is_exempt(topic: str) -> bool:
+    """A standby copies its source's quotas, and can neither follow nor be promoted without writing its journal."""
+    return is_internal(topic) or topic == STANDBY_JOURNAL_TOPIC

@@ -1,5 +1,8 @@
 """The state of every kind, through a planned switch and back, or a forced promotion."""
 
+import random
+
+import pytest
 from support.sim.backups import send
 from support.sim.cloud_queues import CloudCluster
 from support.sim.mqtt_sessions import MqttCluster
@@ -8,6 +11,8 @@ from support.sim.standby_pair import play, with_standby
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.state.outcomes import Sequenced
 from logcluster.apps.standby.logs import StandbyLog, append_window
+from logcluster.model.errors import LogClusterError
+from logcluster.model.rights import QuotaKey
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.record.header import read_header
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN
@@ -105,5 +110,21 @@ def test_a_log_tells_which_batches_in_flight_have_arrived():
         producer_id = read_header((await log.tail()).batch).producer_id - RESTORED_PRODUCER_ID_MIN
         present = {Sequenced(producer_id, 0), Sequenced(producer_id, 1)}
         assert await log.arrived({*present, Sequenced(producer_id, 2), Sequenced(producer_id + 1, 0)}) == present
+
+    play(script)
+
+
+def test_an_exhausted_storage_quota_stops_neither_following_nor_a_promotion():
+    async def script(east, west):
+        await east.admin.create_topic("a", partitions=1)
+        async with east.client.producer() as producer:
+            await producer.send("a", random.Random(1).randbytes(200_000))
+        await east.admin.set_quotas({QuotaKey(topic_prefix=""): {"storage_bytes": 100_000}})
+        await west.follow_once(east)
+        await west.world.sleep_ms(10_000)
+        await switch(east, west)
+        async with west.client.producer(delivery_timeout_ms=1_000) as producer:
+            with pytest.raises(LogClusterError, match="storage quota"):
+                await producer.send("a", b"still limited")
 
     play(script)
