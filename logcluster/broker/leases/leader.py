@@ -153,7 +153,8 @@ class LeaseLeader:
 async def _keep(queue: QueuePartitionDriver, timeout_ms: int) -> None:
     try:
         async with asyncio.timeout(timeout_ms / 1000):
-            await queue.keep()
+            # Stored leases that reach no client would be hidden until they end, and then count as failures.
+            await queue.keep(outlasts_end=True)
     except TimeoutError:
         raise RequestTimedOut("the leases were not stored before the timeout; they may still take effect") from None
 

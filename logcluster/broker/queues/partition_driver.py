@@ -515,8 +515,11 @@ class QueuePartitionDriver:
         self.reader.read_on()
         return self.reader.is_reading
 
-    async def keep(self) -> None:
+    async def keep(self, *, outlasts_end: bool = False) -> None:
         """Return when everything that was decided is kept.
+
+        Args:
+            outlasts_end: succeed also if the leadership ends during the write, and the next leader will read it.
 
         Raises:
             LogClusterError: nobody knows, or the queue is over.
@@ -525,7 +528,7 @@ class QueuePartitionDriver:
         if self.is_over or self.core is None or self._writer is None:
             raise self._refusal()
         kept: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._writer.when_kept(self.core.pending_change, partial(resolve, kept))
+        self._writer.when_kept(self.core.pending_change, partial(resolve, kept), outlasts_end=outlasts_end)
         await kept
 
     @property

@@ -96,7 +96,8 @@ class StateWriter:
         self._gone = gone
         self._is_writing = False
         self._is_over = False
-        self._waiting: deque[tuple[int, Notify]] = deque()
+        self._end_message = ""
+        self._waiting: deque[tuple[int, Notify, bool]] = deque()
         self._responded_count = 0
         """Who waited for the last write."""
         self._write_ms = 0
@@ -109,16 +110,17 @@ class StateWriter:
             self._is_writing = True
             self._scope.spawn(self._run(), name=f"write-{self._queue.partition}")
 
-    def when_kept(self, change: int, notify: Notify) -> None:
+    def when_kept(self, change: int, notify: Notify, *, outlasts_end: bool = False) -> None:
         """Tell somebody when the change with this number is kept, and all before it; perhaps at once.
 
         Args:
             notify: told None, or that nobody knows.
+            outlasts_end: after `end`, still wait for the result of the write that is in flight.
         """
         if self._core.written_change >= change:
             notify(None)
         else:
-            self._waiting.append((change, notify))
+            self._waiting.append((change, notify, outlasts_end))
             if len(self._waiting) >= self._responded_count:
                 self._end_gathering()
             self.changed()
@@ -127,7 +129,8 @@ class StateWriter:
         """Write no more, and tell who waits."""
         self._is_over = True
         self._end_gathering()
-        self._notify_all(error)
+        self._end_message = error.message
+        self._notify_all(error.message, except_outlasting=self._is_writing)
         self._release_if_over()
 
     def _release_if_over(self) -> None:
@@ -139,10 +142,13 @@ class StateWriter:
         """Looked at again after every wait."""
         return not self._is_over
 
-    def _notify_all(self, error: LogClusterError) -> None:
+    def _notify_all(self, reason: str, *, except_outlasting: bool = False) -> None:
         waiting, self._waiting = self._waiting, deque()
-        for _, notify in waiting:
-            notify(Disconnected(f"the queue state may or may not have been stored: {error.message}"))
+        for change, notify, outlasts_end in waiting:
+            if except_outlasting and outlasts_end:
+                self._waiting.append((change, notify, outlasts_end))
+            else:
+                notify(Disconnected(f"the queue state may or may not have been stored: {reason}"))
 
     async def _run(self) -> None:
         try:
@@ -175,6 +181,8 @@ class StateWriter:
                     self._core.on_not_written()
         finally:
             self._is_writing, self.failure = False, None
+            if self._is_over:
+                self._notify_all(self._end_message)
             self._release_if_over()
 
     async def _gather(self) -> None:
@@ -202,7 +210,7 @@ class StateWriter:
         written, waiting = self._core.written_change, self._waiting
         self._responded_count = 0
         while waiting and waiting[0][0] <= written:
-            _, notify = waiting.popleft()
+            _, notify, _ = waiting.popleft()
             self._responded_count += 1
             notify(None)
 
@@ -217,7 +225,7 @@ class StateWriter:
             error=repr(error),
         )
         if not error.retriable and not isinstance(error, FencedQueueState):
-            self._notify_all(error)  # another try comes, but it may take people
+            self._notify_all(error.message)  # another try comes, but it may take people
         while self._may_write():
             try:
                 stored = await self._states.read(self._queue, self._leader_epoch, timeout_ms=STATE_TIMEOUT_MS)

@@ -6,9 +6,11 @@ import asyncio
 import itertools
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
+from logcluster.broker.coordinators.queues.state_client import QueueStates
 from logcluster.broker.leases import deduplication, leader
 from logcluster.broker.queues import stalls
 from logcluster.core.cloud.records import details_of
@@ -464,3 +466,27 @@ async def test_a_poll_whose_caller_lost_its_rights_leaves_the_message_to_others(
     with pytest.raises(TopicAuthorizationFailed):
         await waiting
     assert await scene.bodies(queue) == ["a"]
+
+
+@scenario
+async def test_a_planned_leader_change_swallows_no_lease(scene):
+    queue = await scene.create("q")
+    await scene.send(queue, *map(str, range(10)))
+    received, write = [], QueueStates.write
+
+    async def write_and_respond_slowly(*arguments, **options):
+        await write(*arguments, **options)
+        await asyncio.sleep(1)
+
+    async with scene.world.connect(scene.world.driver) as client:
+        received += await scene.receive(queue, count=1, hidden_s=600)
+        with mock.patch.object(QueueStates, "write", write_and_respond_slowly):
+            receiving = scene.receive(queue, count=1, hidden_s=600)
+            await scene.sleep(0.1)
+            await client.admin.drain_broker(old := scene.leader_of(queue))
+            await scene.wait(lambda: scene.leader_of(queue) != old)
+            assert not receiving.done()
+            received += await receiving
+    received += await scene.receive(queue, hidden_s=600)
+    assert sorted(int(message.body) for message in received) == [*range(10)]
+    assert set(await scene.delete(queue, *received, late="never")) == {"done"}
