@@ -33,6 +33,7 @@ from logcluster.model.error_families import RequestError
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     InvalidRequest,
+    LogClusterError,
     QueueNotFound,
     TransactionAborted,
     UnknownTopicOrPartition,
@@ -419,27 +420,40 @@ class DeadLetters:
         if work.how == "redriven" and not work.can_mark:
             await _try_marking(producer, batch[0])
             work.can_mark = True
+        failure = None
         if work.only_group:
             # Before the marks are written: an interruption in between repeats records, and loses none.
-            batch = await self._requeue(work, batch)
+            batch, failure = await self._requeue(work, batch)
         if batch:
             await self._commit(producer, work, batch)
+        if failure is not None:
+            raise failure
         if work.rate is not None:
             passed_ms = self._context.clock.monotonic_ms() - began_ms
             await self._context.clock.sleep_ms(max(0, int(1000 * len(batch) / work.rate) - passed_ms))
 
-    async def _requeue(self, work: _Work, batch: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
-        """Put the originals back into the group's queue; return the letters for which that was done."""
+    async def _requeue(
+        self, work: _Work, batch: Sequence[DeadLetter]
+    ) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
+        """Put the originals back into the group's queue, up to the first error.
+
+        Returns:
+            The letters for which that was done, which must be marked despite the error, and the error.
+        """
         by_partition: dict[tuple[str, int], builtins.list[DeadLetter]] = {}
         for letter in batch:
             by_partition.setdefault((letter.history.topic, letter.history.partition), []).append(letter)
         requeued: builtins.list[DeadLetter] = []
+        failure = None
         for (topic, partition), letters in by_partition.items():
             copies = {letter.history.offset: letter.record for letter in letters}
             try:
                 refused = await self._client.admin.queues.requeue(work.receipt.group, topic, partition, copies)
             except QueueNotFound:
                 refused = dict.fromkeys(copies, f"the group has no queue on {topic}-{partition}")
+            except LogClusterError as error:
+                failure = error
+                break
             for letter in letters:
                 offset, record = letter.history.offset, letter.record
                 if offset in refused:
@@ -448,7 +462,7 @@ class DeadLetters:
                     work.leave("another dead letter with different contents refers to the same original record")
                 else:
                     requeued.append(letter)
-        return sorted(requeued, key=lambda letter: letter.record.offset)
+        return sorted(requeued, key=lambda letter: letter.record.offset), failure
 
     async def _commit(self, producer: Producer, work: _Work, batch: Sequence[DeadLetter]) -> None:
         """Settle letters in one transaction; those that their topic does not take are left out, and counted."""

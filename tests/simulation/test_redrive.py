@@ -288,3 +288,27 @@ async def test_a_preview_names_compacted_destinations(world, client):
     await work(world, client, "g", rejects=[b"bad"])
     assert (await client.dead_letters.redrive("g", dry_run=True)).compacted_topics == ()
     assert (await client.dead_letters.redrive("g", to="table", dry_run=True)).compacted_topics == ("table",)
+
+
+@simulated
+async def test_a_redrive_that_fails_in_one_partition_settles_what_it_has_requeued(world, client):
+    await client.admin.create_partitions("jobs", 2)
+    async with client.producer() as producer:
+        for partition in range(2):
+            await producer.send("jobs", b"bad", partition=partition)
+    await work(world, client, "g", rejects=[b"bad"])
+    requeue, calls = QueueAdmin.requeue, []
+
+    async def fail_second(*arguments):
+        calls.append(arguments)
+        if len(calls) == 2:
+            raise CoordinatorNotAvailable
+        return await requeue(*arguments)
+
+    receipts = []
+    with mock.patch.object(QueueAdmin, "requeue", fail_second), pytest.raises(CoordinatorNotAvailable):
+        await client.dead_letters.redrive("g", only_group=True, on_progress=receipts.append)
+    assert [receipt.count for receipt in receipts] == [1]
+    assert await work(world, client, "g") == [b"bad"]
+    assert (await client.dead_letters.redrive("g", only_group=True)).count == 1
+    assert await work(world, client, "g") == [b"bad"]
