@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any, Final
 
+from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.routing_session import RoutingSession
-from logcluster.model.errors import InvalidRequest, LogClusterError, ReservedName
+from logcluster.model.errors import InvalidRequest, LogClusterError, RequestTimedOut, ReservedName
 from logcluster.model.printable import truncate_utf8
+from logcluster.model.routing.entries import resource_name
 from logcluster.rpc.callers import caller_of
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.loop_budget import LoopBudget
@@ -22,6 +25,8 @@ Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
 
 _COUNTS_AT_A_TIME: Final = 100
+_COUNTING_SHARE: Final = 0.75
+"""Of a request's time."""
 _CONNECTIONS_PER_PAGE: Final = 100
 _REASON_SIZE_BYTES_MAX: Final = 200
 
@@ -55,9 +60,16 @@ class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
         if len(request.queues) > QUEUES_PER_COUNT_MAX:
             raise InvalidRequest(f"{len(request.queues)} queues exceed the limit of {QUEUES_PER_COUNT_MAX} per request")
 
+        deadline_s = asyncio.get_running_loop().time() + _COUNTING_SHARE * remaining_ms(context) / 1000
+
         async def count(queue: pb.QueueName) -> pb.QueueCount:
             try:
-                counts = await self._requests.count_queue(caller, queue.virtual_host, queue.name)
+                # One queue that does not respond must not make the whole response late.
+                async with asyncio.timeout_at(deadline_s):
+                    counts = await self._requests.count_queue(caller, queue.virtual_host, queue.name)
+            except TimeoutError:
+                hint = f"`logcluster queue describe {resource_name(queue.virtual_host, queue.name)}` shows the cause"
+                return pb.QueueCount(error=error_detail(RequestTimedOut("the queue did not respond", hint=hint)))
             except LogClusterError as error:
                 return pb.QueueCount(error=error_detail(error))
             return pb.QueueCount(

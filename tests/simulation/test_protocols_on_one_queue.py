@@ -1,10 +1,12 @@
 """A queue that several protocols use at once: transactions, native workers and deletion under live clients."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 from support.sim.relays import Relays
 
+from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import InvalidRequest, LogClusterError, PreconditionFailed
@@ -137,3 +139,18 @@ async def test_the_marks_of_a_redrive_or_purge_are_not_written_to_an_amqp_queue(
     for settle in (client.dead_letters.redrive, client.dead_letters.purge):
         with pytest.raises(InvalidRequest, match="AMQP queue"):
             await settle("g", topic=queue.topic)
+
+
+@scenario
+async def test_a_queue_that_cannot_be_counted_does_not_hide_the_others(cluster, client):
+    queues = [await cluster.declare(name) for name in ("stuck", "fine")]
+    for queue in queues:
+        await cluster.store(0, queue, [b"one"])
+    counts = LocalQueues.counts
+
+    async def count_or_hang(self, group, item):
+        return await (asyncio.Event().wait() if "stuck" in group else counts(self, group, item))
+
+    with mock.patch.object(LocalQueues, "counts", count_or_hang):
+        stuck, fine = await client.admin.routing.count(queues)
+    assert fine.ready_count == 1 and "queue describe amqp.stuck" in stuck.hint
