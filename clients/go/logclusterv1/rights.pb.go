@@ -2511,9 +2511,11 @@ type ImportRightsResponse struct {
 	// The users that already existed with another password or other privileges.
 	KeptUsers []string `protobuf:"bytes,1,rep,name=kept_users,json=keptUsers,proto3" json:"kept_users,omitempty"`
 	// True if the cluster had no users before the request.
-	WasOpen       bool `protobuf:"varint,2,opt,name=was_open,json=wasOpen,proto3" json:"was_open,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WasOpen bool `protobuf:"varint,2,opt,name=was_open,json=wasOpen,proto3" json:"was_open,omitempty"`
+	// The users of the request with an access key that none of this cluster's secrets can decrypt.
+	LockedKeyUsers []string `protobuf:"bytes,3,rep,name=locked_key_users,json=lockedKeyUsers,proto3" json:"locked_key_users,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ImportRightsResponse) Reset() {
@@ -2558,6 +2560,13 @@ func (x *ImportRightsResponse) GetWasOpen() bool {
 		return x.WasOpen
 	}
 	return false
+}
+
+func (x *ImportRightsResponse) GetLockedKeyUsers() []string {
+	if x != nil {
+		return x.LockedKeyUsers
+	}
+	return nil
 }
 
 type ListBlockedCertificatesRequest struct {
@@ -2810,11 +2819,12 @@ const file_logcluster_v1_rights_proto_rawDesc = "" +
 	"\x0estandby_source\x18\x06 \x01(\tR\rstandbySource\x12#\n" +
 	"\rdeleted_users\x18\a \x03(\tR\fdeletedUsers\x125\n" +
 	"\fdeleted_acls\x18\b \x03(\v2\x12.logcluster.v1.AclR\vdeletedAcls\x125\n" +
-	"\x16unblocked_fingerprints\x18\t \x03(\tR\x15unblockedFingerprints\"P\n" +
+	"\x16unblocked_fingerprints\x18\t \x03(\tR\x15unblockedFingerprints\"z\n" +
 	"\x14ImportRightsResponse\x12\x1d\n" +
 	"\n" +
 	"kept_users\x18\x01 \x03(\tR\tkeptUsers\x12\x19\n" +
-	"\bwas_open\x18\x02 \x01(\bR\awasOpen\" \n" +
+	"\bwas_open\x18\x02 \x01(\bR\awasOpen\x12(\n" +
+	"\x10locked_key_users\x18\x03 \x03(\tR\x0elockedKeyUsers\" \n" +
 	"\x1eListBlockedCertificatesRequest\"h\n" +
 	"\x1fListBlockedCertificatesResponse\x12E\n" +
 	"\fcertificates\x18\x01 \x03(\v2!.logcluster.v1.BlockedCertificateR\fcertificates*\xf2\x01\n" +

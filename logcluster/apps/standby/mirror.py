@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.importer import Importer
 from logcluster.apps.backup.state.outcomes import Outcomes
-from logcluster.apps.backup.state.rights import RightsRestore
+from logcluster.apps.backup.state.rights import RightsRestore, locked_keys_warning
 from logcluster.apps.backup.state.sections import ReadSection, encode_pairs, read_metadata, read_records
 from logcluster.apps.backup.state.settings import SettingsRestore
 from logcluster.apps.backup.state.translation import RestoredPartition, Translation
@@ -92,6 +93,7 @@ class MetadataMirror:
         """The key of the follower's own user, which the controller never changes."""
         self._is_operator_different = False
         self._own_users: list[str] = []
+        self._locked_key_users: list[str] = []
         self._users_expire_ms = 0
         self._failures: list[str] = []
 
@@ -101,6 +103,8 @@ class MetadataMirror:
         found = list(self._failures)
         if self._is_operator_different:
             found.append(f"user {self._operator.name!r} runs the follower, so it is not changed")
+        if self._locked_key_users:
+            found.append(locked_keys_warning(self._locked_key_users, "the source"))
         if self._own_users:
             found.append(f"this cluster keeps users that the source does not have: {_listed(self._own_users)}")
         return found
@@ -137,8 +141,23 @@ class MetadataMirror:
             self._users_expire_ms = now_ms + RETRY_MS
             names = [user.name for user in await self._client.admin.users() if user.name != self._operator.name]
             self._own_users = [name for name in names if RemoveUserRecord(name=name) not in wanted]
+            if is_due or self._locked_key_users:
+                await self._check_keys(records)
         if self._operator in self._copied and self._operator not in wanted:
             self._copied[self._operator], self._is_operator_different = None, True
+
+    async def _check_keys(self, records: Sequence[MetadataRecord]) -> None:
+        """Find the keys that do not work here. They do once the operator has added the source's secret."""
+        owners = [
+            record
+            for record in records
+            if isinstance(record, UserRecord) and record.user.access_keys and record.user.name != self._operator.name
+        ]
+        restore = RightsRestore(self._context, owners, self._journal.head.source_id)
+        if owners:
+            with suppress(LogClusterError):  # `_apply` reports a refusal
+                await restore.check()
+        self._locked_key_users = [*restore.locked_key_users]
 
     async def _change(self, changes: Sequence[MetadataRecord], wanted: Mapping[MetadataRecord, MetadataRecord]) -> None:
         await self._journal.write(owned=await self.store_owned())

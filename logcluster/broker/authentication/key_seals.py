@@ -70,6 +70,15 @@ class KeySeals:
                 continue
         return None
 
+    def is_usable(self, key: AccessKey) -> bool:
+        """Whether the key has a seal for a secret of this node."""
+        return any(seal[:_LABEL_SIZE_BYTES] in self._keys for seal in key.seals)
+
+    def prefer_usable(self, keys: Sequence[AccessKey], known: Sequence[AccessKey]) -> tuple[AccessKey, ...]:
+        """Return a user's keys from another cluster, but keep the seals that this cluster has made for them."""
+        usable = {(key.key_id, key.created_ms): key for key in known if self.is_usable(key)}
+        return tuple(key if self.is_usable(key) else usable.get((key.key_id, key.created_ms), key) for key in keys)
+
     def resealed(self, user: str, key: AccessKey) -> AccessKey | None:
         """Return the key with a seal for each secret of this node; None if it has them, or cannot be opened."""
         if self._keys.keys() <= {seal[:_LABEL_SIZE_BYTES] for seal in key.seals}:

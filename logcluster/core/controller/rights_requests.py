@@ -145,6 +145,8 @@ class ImportRightsResult:
 
     kept_users: tuple[str, ...]
     was_open: bool
+    locked_key_users: tuple[str, ...] = ()
+    """The users with an access key that this cluster cannot decrypt. Set by the controller's node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import tarfile
@@ -28,6 +29,7 @@ from typer.testing import CliRunner
 
 import logcluster.sync
 from logcluster import Acl, AclOperation, NewAccessKey, QuotaKey, ResourceType
+from logcluster.apps.standby import ClusterSource, FollowOptions, follow, read_status
 from logcluster.cli.app import app
 from logcluster.model.caller import NODE_USER
 from logcluster.model.errors import ClusterAuthorizationFailed
@@ -88,6 +90,32 @@ def restart_with(cluster: Any, *secrets: str) -> None:
         eventually(lambda: cluster.logs(0).count("access_keys_resealed") > done_before)
 
 
+@pytest.mark.long
+def test_a_standby_reports_keys_that_it_cannot_decrypt_and_keeps_those_that_it_has_resealed(sqs):
+    with Cluster.sync(1) as primary, Cluster.sync(1) as standby:
+        key = first_key(primary)
+        run(primary, "topic", "create", "orders")
+        own, source = (one.node(0).secret_path.read_text().strip() for one in (standby, primary))
+        with as_node(standby) as client:
+            client.admin.create_user("operator", PASSWORD, superuser=True)
+
+        async def warnings():
+            login = {"user": NODE_USER, "password_file": str(primary.node(0).secret_path)}
+            async with (
+                logcluster.connect(primary.bootstrap, **login) as first,
+                logcluster.connect(standby.bootstrap, user="operator", password=PASSWORD) as second,
+            ):
+                options = FollowOptions()
+                await follow(second, ClusterSource(first, options, standby_id=second.cluster_id), options, once=True)
+                return " ".join((await read_status(second)).warnings)
+
+        assert "do not work here" in asyncio.run(warnings())
+        restart_with(standby, own, source)
+        restart_with(standby, own)
+        assert "do not work here" not in asyncio.run(warnings())
+        assert outcome(sqs(standby.sqs_urls[0], key).list_queues) == "ok"
+
+
 def test_the_secret_of_an_access_key_is_shown_once_and_stored_nowhere(tmp_path: Path, sqs: Callable[..., Any]) -> None:
     with Cluster.sync(1, settings={"log": {"level": "debug"}}) as cluster:
         key, node = first_key(cluster), cluster.node(0)
@@ -128,7 +156,7 @@ def test_access_keys_survive_a_new_cluster_secret_and_a_restore(tmp_path: Path, 
         assert outcome(sqs(cluster.sqs_urls[0], key).list_queues) == "ok"
         run(cluster, "backup", "create", tmp_path)
     with Cluster.sync(1) as restored:
-        run(restored, "backup", "restore", tmp_path)
+        assert "do not work here" in run(restored, "backup", "restore", tmp_path, "-o", "json")
         assert outcome(sqs(restored.sqs_urls[0], key).list_queues) == "InvalidClientTokenId"
         own = restored.node(0).secret_path.read_text().strip()
         restart_with(restored, own, new)

@@ -111,3 +111,17 @@ def test_a_single_cloud_queue_brings_its_dead_letter_queue_and_a_renamed_one_is_
             )
 
     with_client(target)
+
+
+def test_an_empty_queue_with_other_attributes_is_replaced(saved):
+    path, definitions, _ = saved
+
+    async def target(cluster, client):
+        await cluster.create("jobs")
+        await restore_backup(client, folder(path))
+        await cluster.world.sleep_ms(3_000)
+        assert await definitions_of(cluster) == definitions
+        assert cluster.settings("jobs")["queue.dead.letter.topic"] == "sqs.z-dead"
+        assert await cluster.drain("jobs") == [3]
+
+    with_client(target)

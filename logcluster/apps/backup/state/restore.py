@@ -9,7 +9,7 @@ from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.importer import TIMEOUT_MS, Importer
 from logcluster.apps.backup.state.mqtt import MqttRestore
 from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore, PartitionSurvey, Position, Sequenced
-from logcluster.apps.backup.state.rights import RightsRestore
+from logcluster.apps.backup.state.rights import RightsRestore, locked_keys_warning
 from logcluster.apps.backup.state.sections import Pair, ReadSection, read_metadata, read_records
 from logcluster.apps.backup.state.settings import SettingsRestore
 from logcluster.apps.backup.state.translation import RestoredPartition, Translation, in_flight
@@ -28,6 +28,7 @@ from logcluster.core.coordinators.schedules.records import (
     schedule_name,
 )
 from logcluster.core.coordinators.transactions.records import ContentRecord, OpenRecord, PreparedRecord
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.errors import BackupDamaged, BackupRefused
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
@@ -149,7 +150,9 @@ class StateRestore:
     async def check(self) -> None:
         """Raise, before anything is written, what the cluster would refuse at the end."""
         await self._rights.check()
-        await self._settings.run(validate_only=True)
+        # An empty queue of the same name refuses these settings now, but is replaced first.
+        queues = {name for name in self._topic_ids if name.startswith(NAMED_QUEUE_PREFIXES)}
+        await self._settings.run(validate_only=True, except_groups=queues)
         self.warnings += await self._mqtt.check()
 
     @property
@@ -204,6 +207,8 @@ class StateRestore:
             f"user {name!r} already exists in this cluster, and keeps its password and privileges"
             for name in self._rights.kept_users
         ]
+        if locked := [name for name in self._rights.locked_key_users if name not in self._rights.kept_users]:
+            self.warnings.append(locked_keys_warning(locked, "the backup's cluster"))
         return self._rights.counts
 
     def _importer(self, topic: str) -> Importer:

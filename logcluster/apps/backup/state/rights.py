@@ -34,10 +34,12 @@ class RightsRestore:
 
     Attributes:
         kept_users: users of the backup that the cluster already has with another password or other privileges.
+        locked_key_users: users with an access key that none of the cluster's secrets can decrypt.
     """
 
     def __init__(self, context: Context, records: Sequence[MetadataRecord], standby_source: str = "") -> None:
         self.kept_users: dict[str, None] = {}
+        self.locked_key_users: dict[str, None] = {}
         self._calls = AdminCalls(context)
         self._user_count = sum(isinstance(record, UserRecord) for record in records)
         ordered = sorted(records, key=lambda item: 0 if not isinstance(item, UserRecord) else 2 - item.user.is_super)
@@ -60,6 +62,7 @@ class RightsRestore:
             dry_run.CopyFrom(request)
             dry_run.validate_only = True
             response = await self._calls.ask(lambda stubs: stubs.rights.ImportRights, dry_run)
+            self.locked_key_users.update(dict.fromkeys(response.locked_key_users))
             if response.was_open and self._user_count > METADATA_BATCH_RECORDS_MAX:
                 raise BackupRefused(
                     f"the backup has {self._user_count} users, but a cluster without users can receive at most "
@@ -80,6 +83,16 @@ class RightsRestore:
                     return
                 raise doubt.error from None
             self.kept_users.update(dict.fromkeys(response.kept_users))
+            self.locked_key_users.update(dict.fromkeys(response.locked_key_users))
+
+
+def locked_keys_warning(users: Sequence[str], origin: str) -> str:
+    """Say whose SQS and MNS clients this cluster will reject, and the remedy."""
+    more = f" and {len(users) - 1} more" if len(users) > 1 else ""
+    return (
+        f"the access keys of user {users[0]!r}{more} do not work here; add the cluster secret of {origin} as a second "
+        "line of security.secret_file on every node, and restart"
+    )
 
 
 def _request(records: Sequence[MetadataRecord]) -> pb.ImportRightsRequest:

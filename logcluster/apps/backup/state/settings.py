@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.context import Context
@@ -26,9 +26,11 @@ class SettingsRestore:
             elif isinstance(record, NodeSettingRecord):
                 _add(self._cluster, record)
 
-    async def run(self, *, validate_only: bool = False) -> dict[str, int]:
+    async def run(self, *, validate_only: bool = False, except_groups: Container[str] = ()) -> dict[str, int]:
         """Set the values, and return how many there are."""
         for request in self._groups.values():
+            if request.group in except_groups:
+                continue
             request.validate_only = validate_only
             await self._calls.ask(lambda stubs: stubs.admin.AlterGroupConfig, request, timeout_ms=TIMEOUT_MS)
         if self._cluster.set or self._cluster.unset:

@@ -418,7 +418,14 @@ def _import_outcomes(record: AuditRecord, result: ImportRightsResult) -> list[Ou
 
 
 async def _import_rights(controller: ActiveController, request: ImportRights) -> ImportRightsResult:
-    return cast(ImportRightsResult, await controller.driver.create_user(request))
+    seals, existing = controller.seals, controller.driver.committed.rights.users
+    users = []
+    for user in request.users:
+        known = existing[user.name].access_keys if user.name in existing else ()
+        users.append(replace(user, access_keys=seals.prefer_usable(user.access_keys, known)))
+    result = cast(ImportRightsResult, await controller.driver.create_user(replace(request, users=tuple(users))))
+    locked = [user.name for user in users if not all(map(seals.is_usable, user.access_keys))]
+    return replace(result, locked_key_users=tuple(locked))
 
 
 def _import_is_visible(request: ImportRights, result: ImportRightsResult, image: MetadataImage) -> bool:
@@ -438,8 +445,14 @@ IMPORT_RIGHTS: Final = AdminOperation[ImportRights, ImportRightsResult](
     codec=Codec(
         read_request=_read_import,
         write_request=_write_import,
-        read_result=lambda message: ImportRightsResult(kept_users=tuple(message.kept_users), was_open=message.was_open),
-        write_result=lambda result: pb.ImportRightsResponse(kept_users=result.kept_users, was_open=result.was_open),
+        read_result=lambda message: ImportRightsResult(
+            kept_users=tuple(message.kept_users),
+            was_open=message.was_open,
+            locked_key_users=tuple(message.locked_key_users),
+        ),
+        write_result=lambda result: pb.ImportRightsResponse(
+            kept_users=result.kept_users, was_open=result.was_open, locked_key_users=result.locked_key_users
+        ),
     ),
     permission=Authorization(
         Operation.ALTER_CLUSTER,

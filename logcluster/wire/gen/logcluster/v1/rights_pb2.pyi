@@ -1182,21 +1182,27 @@ class ImportRightsResponse(_message.Message):
 
     KEPT_USERS_FIELD_NUMBER: _builtins.int
     WAS_OPEN_FIELD_NUMBER: _builtins.int
+    LOCKED_KEY_USERS_FIELD_NUMBER: _builtins.int
     was_open: _builtins.bool
     """True if the cluster had no users before the request."""
     @_builtins.property
     def kept_users(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The users that already existed with another password or other privileges."""
 
+    @_builtins.property
+    def locked_key_users(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The users of the request with an access key that none of this cluster's secrets can decrypt."""
+
     def __init__(
         self,
         *,
         kept_users: _abc.Iterable[_builtins.str] | None = ...,
         was_open: _builtins.bool = ...,
+        locked_key_users: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["kept_users", b"kept_users", "was_open", b"was_open"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kept_users", b"kept_users", "locked_key_users", b"locked_key_users", "was_open", b"was_open"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
