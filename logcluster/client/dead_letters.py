@@ -8,18 +8,18 @@ holds the topic's transactional id, and the next call fences it and sees everyth
 from __future__ import annotations
 
 import builtins
-from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.dead_letter_topics import cloud_queue_listings, is_amqp_queue, is_cloud_queue
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
-from logcluster.client.records import ConsumerRecord, RecordsLost
+from logcluster.client.records import ConsumerRecord
+from logcluster.client.redrive.settlement import OnProgress, Settlement
 from logcluster.client.redrive.survey import Survey
 from logcluster.client.redrive.targets import RedriveTargets, compacted_topics
 from logcluster.client.redrive.undecided import UndecidedOffsets
@@ -29,13 +29,9 @@ from logcluster.client.redrive.values import (
     DeadLetterReceipt,
     DeadLetterSelection,
 )
-from logcluster.model.error_families import RequestError
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     InvalidRequest,
-    LogClusterError,
-    QueueNotFound,
-    TransactionAborted,
     UnknownTopicOrPartition,
 )
 from logcluster.model.limits import KIB, MIB
@@ -44,20 +40,13 @@ from logcluster.record.dead_letters import (
     SETTLED_HEADER,
     read_history,
     redrive_count,
-    redriven_headers,
-    settled_value,
 )
 from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
-    from logcluster.client.producer import Producer
 
-BATCH_RECORDS_MAX: Final = 500
 BATCH_SIZE_BYTES_MAX: Final = 8 << 20
-ATTEMPTS_MAX: Final = 10
-"""Of a transaction that is aborted for reasons that pass."""
-PAUSE_MS: Final = 500
 WHERE: Final = ("reason", "error", "topic", "key")
 _CONCURRENT_REQUESTS: Final = 16
 _RECORDS_PER_PAUSE: Final = 251
@@ -65,8 +54,6 @@ _TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
 Where = Mapping[str, str]
 """Filters for dead letters: `reason`, `topic` and `key` match exactly, and `error` matches a substring."""
-Settled = Literal["redriven", "purged"]
-OnProgress = Callable[[DeadLetterReceipt], object]
 
 
 class DeadLetters:
@@ -187,7 +174,15 @@ class DeadLetters:
         if only_group and to is not None:
             raise InvalidRequest("`only_group` and `to` cannot be combined")
         admin = self._client.admin
-        work = _Work("redriven", rate=rate, on_progress=on_progress, only_group=only_group, to=to)
+        work = Settlement(
+            self._client.admin,
+            self._context.clock,
+            "redriven",
+            rate=rate,
+            on_progress=on_progress,
+            only_group=only_group,
+            to=to,
+        )
         work.limit(select, should_stop)
         if to is None:
             work.targets = RedriveTargets(admin, group, named_topic=(where or {}).get("topic"), only_group=only_group)
@@ -244,7 +239,7 @@ class DeadLetters:
         Cancellation:
             The last transaction may or may not have been committed.
         """
-        work = _Work("purged", rate=None, on_progress=on_progress)
+        work = Settlement(self._client.admin, self._context.clock, "purged", rate=None, on_progress=on_progress)
         work.limit(select, should_stop)
         return await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
 
@@ -339,7 +334,7 @@ class DeadLetters:
         }
 
     async def _find_undecided(
-        self, topic: str, ends: Sequence[int], work: _Work | None = None
+        self, topic: str, ends: Sequence[int], work: Settlement | None = None
     ) -> dict[int, UndecidedOffsets]:
         spans = await self._spans(topic, ends, None if work is None else work.selection.offsets)
         found = {partition: UndecidedOffsets(span) for partition, span in spans.items()}
@@ -352,7 +347,7 @@ class DeadLetters:
         return found
 
     async def _undecided(
-        self, topic: str, ends: Sequence[int], is_wanted: Callable[[DeadLetter], bool], work: _Work | None = None
+        self, topic: str, ends: Sequence[int], is_wanted: Callable[[DeadLetter], bool], work: Settlement | None = None
     ) -> AsyncGenerator[DeadLetter, None]:
         undecided = await self._find_undecided(topic, ends, work)
         spans = {partition: found.offsets.bounds() for partition, found in undecided.items()}
@@ -371,7 +366,7 @@ class DeadLetters:
     # Settling.
 
     async def _settle(
-        self, group: str, work: _Work, *, where: Where | None, topic: str | None, dry_run: bool
+        self, group: str, work: Settlement, *, where: Where | None, topic: str | None, dry_run: bool
     ) -> DeadLetterReceipt:
         is_wanted = _filter(group, where)
         name = await self._source(group, topic)
@@ -406,86 +401,13 @@ class DeadLetters:
                     batch.append(letter)
                     size_bytes += len(letter.record.value or b"")
                     if len(batch) >= work.batch_records_max or size_bytes >= BATCH_SIZE_BYTES_MAX:
-                        await self._settle_batch(producer, work, batch)
+                        await work.settle(producer, batch)
                         batch, size_bytes = [], 0
             if batch and not work.stops():
-                await self._settle_batch(producer, work, batch)
+                await work.settle(producer, batch)
         if work.how == "purged" and not work.receipt.is_stopped:
             await self._delete_settled(name)
         return work.receipt
-
-    async def _settle_batch(self, producer: Producer, work: _Work, batch: Sequence[DeadLetter]) -> None:
-        """Settle letters, and pause for as long as the rate requires."""
-        began_ms = self._context.clock.monotonic_ms()
-        if work.how == "redriven" and not work.can_mark:
-            await _try_marking(producer, batch[0])
-            work.can_mark = True
-        failure = None
-        if work.only_group:
-            # Before the marks are written: an interruption in between repeats records, and loses none.
-            batch, failure = await self._requeue(work, batch)
-        if batch:
-            await self._commit(producer, work, batch)
-        if failure is not None:
-            raise failure
-        if work.rate is not None:
-            passed_ms = self._context.clock.monotonic_ms() - began_ms
-            await self._context.clock.sleep_ms(max(0, int(1000 * len(batch) / work.rate) - passed_ms))
-
-    async def _requeue(
-        self, work: _Work, batch: Sequence[DeadLetter]
-    ) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
-        """Put the originals back into the group's queue, up to the first error.
-
-        Returns:
-            The letters for which that was done, which must be marked despite the error, and the error.
-        """
-        by_partition: dict[tuple[str, int], builtins.list[DeadLetter]] = {}
-        for letter in batch:
-            by_partition.setdefault((letter.history.topic, letter.history.partition), []).append(letter)
-        requeued: builtins.list[DeadLetter] = []
-        failure = None
-        for (topic, partition), letters in by_partition.items():
-            copies = {letter.history.offset: letter.record for letter in letters}
-            try:
-                refused = await self._client.admin.queues.requeue(work.receipt.group, topic, partition, copies)
-            except QueueNotFound:
-                refused = dict.fromkeys(copies, f"the group has no queue on {topic}-{partition}")
-            except LogClusterError as error:
-                failure = error
-                break
-            for letter in letters:
-                offset, record = letter.history.offset, letter.record
-                if offset in refused:
-                    work.leave(refused[offset])
-                elif (record.key, record.value) != (copies[offset].key, copies[offset].value):
-                    work.leave("another dead letter with different contents refers to the same original record")
-                else:
-                    requeued.append(letter)
-        return sorted(requeued, key=lambda letter: letter.record.offset), failure
-
-    async def _commit(self, producer: Producer, work: _Work, batch: Sequence[DeadLetter]) -> None:
-        """Settle letters in one transaction; those that their topic does not take are left out, and counted."""
-        for attempt in range(1, ATTEMPTS_MAX + 1):
-            try:
-                async with producer.transaction() as transaction:
-                    _write(transaction, batch, work)
-                break
-            except (RecordsLost, RequestError) as error:
-                if not work.writes_copies:
-                    raise
-                if len(batch) == 1:
-                    work.leave(f"topic {work.to or batch[0].history.topic} rejected the record: {error.message}")
-                    return
-                middle = len(batch) // 2
-                await self._commit(producer, work, batch[:middle])
-                await self._commit(producer, work, batch[middle:])
-                return
-            except TransactionAborted:
-                if attempt == ATTEMPTS_MAX:
-                    raise
-                await self._context.clock.sleep_ms(PAUSE_MS)
-        work.count(batch)
 
     async def _delete_settled(self, topic: str) -> None:
         """Delete the settled letters and marks at the beginning of each partition."""
@@ -496,90 +418,6 @@ class DeadLetters:
                 before[topic, partition] = undecided.first_kept_offset
         if before:
             await self._client.admin.delete_records(before)
-
-
-async def _try_marking(producer: Producer, letter: DeadLetter) -> None:
-    """Write a mark and abort it, so that a caller who may not write marks fails before any record is sent back."""
-    record = letter.record
-    async with producer.transaction() as transaction:
-        headers = [(SETTLED_HEADER, b"redriven")]
-        await transaction.send(record.topic, settled_value([record.offset]), None, headers, record.partition)
-        await transaction.abort()
-
-
-def _write(transaction: Producer, batch: Sequence[DeadLetter], work: _Work) -> None:
-    """Send records back, and say in each partition of the dead letters what is settled there."""
-    settled: dict[int, builtins.list[int]] = {}
-    for letter in batch:
-        record, history = letter.record, letter.history
-        settled.setdefault(record.partition, []).append(record.offset)
-        if work.writes_copies:
-            target, target_partition = (history.topic, history.partition) if work.to is None else (work.to, None)
-            headers = redriven_headers(record.headers)
-            transaction.send_nowait(target, record.value, record.key, headers, target_partition)
-    for partition, offsets in settled.items():
-        headers = [(SETTLED_HEADER, work.how.encode())]
-        transaction.send_nowait(batch[0].record.topic, settled_value(offsets), None, headers, partition)
-
-
-class _Work:
-    """The options and progress of one redrive or purge."""
-
-    def __init__(
-        self,
-        how: Settled,
-        *,
-        rate: float | None,
-        on_progress: OnProgress | None,
-        only_group: bool = False,
-        to: str | None = None,
-    ) -> None:
-        if rate is not None and not rate > 0:
-            raise InvalidRequest(f"rate must be a positive number of dead letters per second, not {rate!r}")
-        self.how: Settled = how
-        self.only_group = only_group
-        self.to = to
-        self.writes_copies = how == "redriven" and not only_group
-        self.can_mark = False
-        self.targets: RedriveTargets | None = None
-        self.rate = rate
-        self.batch_records_max = BATCH_RECORDS_MAX if rate is None else max(1, min(BATCH_RECORDS_MAX, int(rate)))
-        self.receipt = DeadLetterReceipt(group="", topic="")
-        self.selection = DeadLetterSelection()
-        self._on_progress = on_progress
-        self._should_stop: Callable[[], bool] | None = None
-
-    def limit(self, selection: DeadLetterSelection | None, should_stop: Callable[[], bool] | None) -> None:
-        self.selection = selection or self.selection
-        self._should_stop = should_stop
-        if any(span.step != 1 for span in (self.selection.offsets or {}).values()):
-            raise InvalidRequest("the ranges in `offsets` must have a step of 1", hint="use `matches` to skip letters")
-
-    def stops(self) -> bool:
-        """Whether the caller has asked to stop. The answer is final: letters may have been skipped because of it."""
-        if self._should_stop is not None and not self.receipt.is_stopped and self._should_stop():
-            self.receipt = replace(self.receipt, is_stopped=True)
-        return self.receipt.is_stopped
-
-    async def admits(self, letter: DeadLetter) -> bool:
-        """Whether the letter is selected and can be settled; if it cannot, the reason is counted."""
-        if self.selection.matches is not None and not self.selection.matches(letter):
-            return False
-        obstacle = None if self.targets is None else await self.targets.obstacle(letter.history)
-        if obstacle is not None:
-            self.leave(obstacle)
-        return obstacle is None
-
-    def leave(self, why: str) -> None:
-        left = {**self.receipt.left, why: self.receipt.left.get(why, 0) + 1}
-        self.receipt = replace(self.receipt, left=left)
-
-    def count(self, batch: Sequence[DeadLetter]) -> None:
-        """These are settled, or would be."""
-        topics = Counter(self.receipt.topics) + Counter(self.to or letter.history.topic for letter in batch)
-        self.receipt = replace(self.receipt, count=self.receipt.count + len(batch), topics=dict(topics))
-        if self._on_progress is not None:
-            self._on_progress(self.receipt)
 
 
 def _filter(group: str, where: Where | None) -> Callable[[DeadLetter], bool]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import builtins
 from collections.abc import Callable, Collection, Iterator
 
-from logcluster.client.dead_letters import DeadLetters as _DeadLetters, OnProgress, Where
+from logcluster.client.dead_letters import DeadLetters as _DeadLetters, Where
+from logcluster.client.redrive.settlement import OnProgress
 from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt, DeadLetterSelection
 from logcluster.sync.blocking import Blocking
 

@@ -26,7 +26,7 @@ from logcluster.cli.terminal import echo, hanging
 from logcluster.cli.values import settings_map
 
 if TYPE_CHECKING:
-    from logcluster.client.dead_letters import OnProgress
+    from logcluster.client.redrive.settlement import OnProgress
     from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt
 
 letters = new_group("Inspect, redrive and purge dead letters.")

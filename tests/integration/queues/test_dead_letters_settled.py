@@ -13,8 +13,8 @@ import pytest
 import pytest_asyncio
 
 from logcluster import Client, sync
-from logcluster.client import dead_letters
 from logcluster.client.dead_letters import DeadLetterReceipt
+from logcluster.client.redrive import settlement
 from logcluster.model.errors import ProducerFenced
 from logcluster.testing import Cluster
 
@@ -127,7 +127,7 @@ async def test_a_killed_command_is_run_again_and_nothing_is_lost_or_doubled(clus
 async def test_letters_whose_topic_is_gone_or_refuses_them_stay(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dead_letters, "PAUSE_MS", 10)
+    monkeypatch.setattr(settlement, "PAUSE_MS", 10)
     async with cluster.client() as client:
         await make_letters(client, "refusing", 8, partitions=1)
         await client.admin.alter_topic("refusing", config={"max.message.bytes": 100})

@@ -31,7 +31,7 @@ from logcluster.apps.console.pages.dead_letters.user_state import find_source, m
 from logcluster.apps.console.routing import Routes
 from logcluster.apps.console.visit import REFRESH_HEADER
 from logcluster.client.admin.topic_readers import groups_reading, queued_topics
-from logcluster.client.dead_letters import BATCH_RECORDS_MAX
+from logcluster.client.redrive.settlement import BATCH_RECORDS_MAX
 from logcluster.client.redrive.targets import compacted_topics
 from logcluster.model.errors import ProducerFenced
 from logcluster.model.names import check_topic_name
