@@ -516,10 +516,7 @@ class QueuePartitionDriver:
         return self.reader.is_reading
 
     async def keep(self, *, outlasts_end: bool = False) -> None:
-        """Return when everything that was decided is kept.
-
-        Args:
-            outlasts_end: succeed also if the leadership ends during the write, and the next leader will read it.
+        """Return when everything that was decided is kept. `outlasts_end` is as in `StateWriter.when_kept`.
 
         Raises:
             LogClusterError: nobody knows, or the queue is over.
