@@ -154,10 +154,10 @@ class MetadataMirror:
             if isinstance(record, UserRecord) and record.user.access_keys and record.user.name != self._operator.name
         ]
         restore = RightsRestore(self._context, owners, self._journal.head.source_id)
-        if owners:
-            with suppress(LogClusterError):  # `_apply` reports a refusal
+        with suppress(LogClusterError):  # `_apply` reports a refusal
+            if owners:
                 await restore.check()
-        self._locked_key_users = [*restore.locked_key_users]
+            self._locked_key_users = [*restore.locked_key_users]
 
     async def _change(self, changes: Sequence[MetadataRecord], wanted: Mapping[MetadataRecord, MetadataRecord]) -> None:
         await self._journal.write(owned=await self.store_owned())
