@@ -310,11 +310,12 @@ class MetadataCache:
             return topic_id not in {b"", topic.topic_id}
         return name in self._missing or self.was_deleted(name, topic_id)
 
-    def deletion_error(self, name: str, topic_id: bytes) -> LogClusterError | None:
-        """The error for settling or committing records of a topic that `is_gone`."""
+    def deletion_error(
+        self, name: str, topic_id: bytes, *, hint: str = "its records are gone; continue with the next ones"
+    ) -> LogClusterError | None:
+        """The error for a request about a topic that `is_gone`."""
         if not self.is_gone(name, topic_id):
             return None
-        hint = "its records are gone; continue with the next ones"
         if name in self._topics:
             return UnknownTopicId(f"topic {name!r} was deleted and recreated", hint=hint, topic=name)
         return UnknownTopicOrPartition(f"topic {name!r} was deleted", hint=hint, topic=name)

@@ -154,3 +154,23 @@ async def test_a_queue_that_cannot_be_counted_does_not_hide_the_others(cluster, 
     with mock.patch.object(LocalQueues, "counts", count_or_hang):
         stuck, fine = await client.admin.routing.count(queues)
     assert fine.ready_count == 1 and "queue describe amqp.stuck" in stuck.hint
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_a_delayed_record_for_a_deleted_topic_fails_at_once(is_recreated):
+    async def script(cluster, client):
+        await client.admin.create_topic("jobs", partitions=1)
+        async with client.producer() as producer:
+            await producer.send("jobs", b"first", delay_ms=60_000)
+            async with cluster.world.connect(cluster.world.driver) as other:
+                await other.admin.delete_topic("jobs")
+                if is_recreated:
+                    await other.admin.create_topic("jobs", partitions=1)
+            began_ms = cluster.world.now_ms
+            with pytest.raises(LogClusterError, match="'jobs' was deleted") as raised:
+                await producer.send("jobs", b"second", delay_ms=60_000)
+            assert raised.value.definite and cluster.world.now_ms - began_ms < 10_000
+            if is_recreated:
+                await producer.send("jobs", b"third", delay_ms=60_000)
+
+    scenario(script)()

@@ -17,7 +17,7 @@ from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.partitioner import key_hash
-from logcluster.model.errors import Disconnected, LogClusterError, RequestError, UnknownTopicOrPartition
+from logcluster.model.errors import Disconnected, LogClusterError, RequestError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX
 from logcluster.model.rights import AclOperation
 from logcluster.record.builder import build_batch
@@ -93,7 +93,7 @@ class SideSender(ABC, Generic[Extra]):
         timeout_ms: int,
         on_failure: Callable[[LogClusterError], None],
     ) -> None:
-        """Store the records, with retries."""
+        """Store the records, with retries, which end if `on_failure` raises."""
 
     def _enqueue(
         self,
@@ -221,10 +221,17 @@ class SideSender(ABC, Generic[Extra]):
 
     async def _send(self, batch: _SideBatch[Extra]) -> None:
         """Send a batch and settle it. If the request is rejected, its records are sent one by one."""
+        cache = self._context.cache
+        topic_id = cache.topic_id(batch.topic)
 
         def failed(error: LogClusterError) -> None:
             if not error.definite:
                 batch.unknown_error = batch.unknown_error or error
+            if isinstance(error, UnknownTopicId | UnknownTopicOrPartition):  # deleted, or too new for the broker
+                self._context.metadata.request_refresh()
+                hint = "send the record again if it belongs in a new topic of that name"
+                if deleted := cache.deletion_error(batch.topic, topic_id, hint=hint):
+                    raise deleted
 
         if batch.is_done:
             return
