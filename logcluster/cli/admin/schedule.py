@@ -168,8 +168,10 @@ async def ls(
             await note_standby(client)
     print_rows(settings, [_json(listing) if settings.is_json else _text(listing) for listing in found], COLUMNS)
     count = sum(counts.values()) if partition is None else counts.get(partition, 0)
-    if count > len(found):
+    if count > len(found) == limit:
         note(f"{count_text(count, 'record')} in total; increase --limit to show more")
+    elif count > len(found):
+        note(f"{count_text(count, 'record')} in total; the others are being delivered, or wait for room in the topic")
 
 
 @command(

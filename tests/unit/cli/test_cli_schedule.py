@@ -99,7 +99,8 @@ def test_what_waits_is_listed(schedules: FakeSchedules) -> None:
     result = run("ls", "jobs")
     assert result.exit_code == 0
     assert "alice" in result.output and WAITING[1].schedule_id in result.output
-    assert "7 records in total" in result.output
+    assert "7 records in total; the others are being delivered" in result.output
+    assert "7 records in total; increase --limit" in run("ls", "jobs", "-n", "1").output
     found = json.loads(run("ls", "jobs", "-n", "1", "-o", "json").stdout)
     assert found == [
         {
