@@ -39,6 +39,7 @@ class PartitionLeader:
 
         Raises:
             BackupRefused: the topic was deleted.
+            TopicAuthorizationFailed: the topic is hidden from the caller.
             RequestTimedOut: the partition stayed unavailable; the message says why.
         """
         context = self.context
@@ -52,6 +53,8 @@ class PartitionLeader:
                     context.metadata.add_topics(self.topic)
                     await context.metadata.refresh()
                     leader = context.cache.leader(self.topic, self.partition, topic_id=self.topic_id)
+                if leader is None and (refusal := context.cache.refusal(self.topic)):
+                    raise refusal
                 if leader is None or leader.broker_id is None:
                     raise LeaderNotAvailable("the partition has no leader")
                 return await send(context.connections.stubs(leader.broker_id), min(max(left_ms, 1_000), ATTEMPT_MS))

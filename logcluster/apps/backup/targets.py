@@ -117,11 +117,14 @@ class Targets:
 
     async def _require_empty(self, names: list[str], *, is_whole_cluster: bool, hint: str) -> None:
         used: set[str] = set()
+        replaced = {target.name for target in self.topics}
 
         async def look(name: str) -> None:
             starts = await self._admin.list_offsets(name, "earliest")
             ends = await self._admin.list_offsets(name, "latest", isolation="read_uncommitted")
             if starts != ends or any((await self._admin.schedules.count(name)).values()):
+                used.add(name)
+            if name in replaced and await self._admin.schedules.list_recurring(name):  # they end with their topic
                 used.add(name)
 
         await for_each(names, look, count_max=CALLS_MAX)
@@ -133,7 +136,7 @@ class Targets:
             first, *others = sorted(used)
             problem = f"topic {first!r} and {len(others)} more have" if others else f"topic {first!r} has"
             raise BackupRefused(
-                f"{'the cluster is not empty: ' if is_whole_cluster else ''}{problem} records", hint=hint
+                f"{'the cluster is not empty: ' if is_whole_cluster else ''}{problem} records or schedules", hint=hint
             )
 
     async def _validate(self, target: Target) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from unittest import mock
 
 import pytest
 from support.sim.backups import EAGER, folder, log_of, logs_of, play, send
@@ -16,6 +17,8 @@ from logcluster.apps.backup import (
     verify_backups,
     writing,
 )
+from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.client.metadata_cache import MetadataCache
 from logcluster.model import errors
 
 VALUES = [random.Random(number).randbytes(500) for number in range(30)]
@@ -322,6 +325,33 @@ def test_records_in_the_target_are_never_replaced(tmp_path):
         assert await log_of(client, "copy") == expected["a", 0]
 
     play(target, seed=2)
+
+
+def test_a_topic_with_a_recurring_schedule_is_not_replaced(tmp_path):
+    backed_up(tmp_path)
+
+    async def target(world, client):
+        await client.admin.create_topic("a", partitions=1)
+        await client.admin.schedules.create("nightly", cron="@yearly", topic="a", value=b"tick")
+        with pytest.raises(errors.BackupRefused, match="'a' has records or schedules"):
+            await restore_backup(client, folder(tmp_path), topics=["a"])
+
+    play(target, seed=2)
+
+
+def test_a_hidden_topic_is_not_reported_as_leaderless():
+    async def script(world, client):
+        topic = await client.admin.create_topic("a", partitions=1)
+        async with world.connect(world.driver) as other:
+            context = other._open()
+            with (
+                mock.patch.object(MetadataCache, "leader", return_value=None),
+                mock.patch.object(MetadataCache, "refusal", return_value=errors.TopicAuthorizationFailed()),
+                pytest.raises(errors.TopicAuthorizationFailed),
+            ):
+                await PartitionLeader(context, "a", topic.topic_id, 0, timeout_ms=5_000).ask(None)
+
+    play(script)
 
 
 def test_failed_and_concurrent_backups_leave_the_others_intact(tmp_path):

@@ -204,7 +204,7 @@ class StateRestore:
         """Import users, ACLs, quotas and blocked certificates. The client may have no permissions afterwards."""
         await self._rights.run()
         self.warnings += [
-            f"user {name!r} already exists in this cluster, and keeps its password and privileges"
+            f"user {name!r} already exists in this cluster, and keeps its password, access keys and privileges"
             for name in self._rights.kept_users
         ]
         if locked := [name for name in self._rights.locked_key_users if name not in self._rights.kept_users]:
