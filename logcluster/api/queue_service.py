@@ -91,6 +91,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
                     lock_duration_ms=state.lock_duration_ms,
                     is_paused=state.is_paused,
                     stalls=map(stall_to_message, worker.visible_stalls(request.topics, state.stalls)),
+                    metadata_offset=state.metadata_offset,
                 )
         finally:
             connection.close()

@@ -338,6 +338,7 @@ PROBES: Final[Mapping[str, str]] = {
     "produce.refused_by_damage_just_found": "a write was rejected because a reader had just found damage",
     "fetch.diverging_epoch_found": "a consumer's last record is not in the leader's history",
     "fetch.reader_of_later_epoch": "a consumer's leader epoch is later than this leader's",
+    "fetch.isolated_leader_refused": "a leader without contact to the controller sent an idle reader away",
     "fetch.unpacked_in_steps": "records were too costly to be unpacked in one turn of the event loop",
     "fetch.leader_changed_while_reading": "a partition's leader changed during a disk read",
     "broker.request.other_leader_epoch": "a request had an older or newer leader epoch",

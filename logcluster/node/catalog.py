@@ -35,7 +35,7 @@ class CatalogComponent(Component):
             clock=context.clock,
             turns=context.turns,
             on_fault=context.on_fault,
-            may_be_fenced=self._may_be_fenced,
+            may_be_fenced=context.lifecycle.may_be_fenced,
             change_metadata=self._change_metadata,
         )
         self._runtime = context.components.require(CoordinatorStore).runtime(CatalogCoordinator(), CatalogRecordCodec())
@@ -70,11 +70,6 @@ class CatalogComponent(Component):
         await self._client.close()
         await self._host.close()
         await self._runtime.close()
-
-    def _may_be_fenced(self) -> bool:
-        lifecycle = self._context.lifecycle
-        silence_ms = lifecycle.silence_ms
-        return lifecycle.is_fenced or silence_ms is None or silence_ms >= self._context.config.broker.session_timeout_ms
 
     async def _change_metadata(self, request: AdminRequest) -> AdminResult:
         return await self._context.controller_client.call(

@@ -176,6 +176,7 @@ class ContextBuilder:
             turns=turns,
             access=access,
             follower_reads=follower_reads,
+            may_be_fenced=broker.lifecycle.may_be_fenced,
         )
 
     def _admin_requests(self, hosted: HostedReplicas, access: Access) -> AdminRequests:

@@ -83,6 +83,7 @@ class Queues(Component):
             ),
             add_to_transaction=context.add_to_transaction,
             idle_ms_max=groups.offsets_retention_ms,
+            may_be_fenced=context.lifecycle.may_be_fenced,
             turns=context.turns,
             on_fault=context.on_fault,
         )

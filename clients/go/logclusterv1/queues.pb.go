@@ -400,17 +400,21 @@ func (x *HeldRange) GetDeliveryCount() int32 {
 	return 0
 }
 
-// Sent when the session starts, and again when a field changes or this broker gains or loses the
-// leadership of one of the partitions.
+// Sent when the session starts, when one of the first three fields changes, and when a partition of the
+// session's topics is created or has a new leader. A broker that has lost contact with the controller
+// sends it every second. After each one but the first, look up the leaders again.
 type OpenQueueSessionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A record returns to the queue if its lock is not renewed within this time.
 	LockDurationMs int32 `protobuf:"varint,1,opt,name=lock_duration_ms,json=lockDurationMs,proto3" json:"lock_duration_ms,omitempty"`
 	IsPaused       bool  `protobuf:"varint,2,opt,name=is_paused,json=isPaused,proto3" json:"is_paused,omitempty"`
 	// Up to 100 stalls in the session's topics on this broker that have lasted for several seconds.
-	Stalls        []*QueueStall `protobuf:"bytes,3,rep,name=stalls,proto3" json:"stalls,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Stalls []*QueueStall `protobuf:"bytes,3,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	// The offset of this broker's metadata. Leaders from a `GetMetadataResponse` with a lower offset may
+	// be outdated.
+	MetadataOffset int64 `protobuf:"varint,4,opt,name=metadata_offset,json=metadataOffset,proto3" json:"metadata_offset,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *OpenQueueSessionResponse) Reset() {
@@ -462,6 +466,13 @@ func (x *OpenQueueSessionResponse) GetStalls() []*QueueStall {
 		return x.Stalls
 	}
 	return nil
+}
+
+func (x *OpenQueueSessionResponse) GetMetadataOffset() int64 {
+	if x != nil {
+		return x.MetadataOffset
+	}
+	return 0
 }
 
 // The reason why a queue makes no progress in one partition. The queue recovers automatically when
@@ -2553,11 +2564,12 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\ffirst_offset\x18\x01 \x01(\x03R\vfirstOffset\x12\x1f\n" +
 	"\vlast_offset\x18\x02 \x01(\x03R\n" +
 	"lastOffset\x12%\n" +
-	"\x0edelivery_count\x18\x03 \x01(\x05R\rdeliveryCount\"\x94\x01\n" +
+	"\x0edelivery_count\x18\x03 \x01(\x05R\rdeliveryCount\"\xbd\x01\n" +
 	"\x18OpenQueueSessionResponse\x12(\n" +
 	"\x10lock_duration_ms\x18\x01 \x01(\x05R\x0elockDurationMs\x12\x1b\n" +
 	"\tis_paused\x18\x02 \x01(\bR\bisPaused\x121\n" +
-	"\x06stalls\x18\x03 \x03(\v2\x19.logcluster.v1.QueueStallR\x06stalls\"\x9c\x01\n" +
+	"\x06stalls\x18\x03 \x03(\v2\x19.logcluster.v1.QueueStallR\x06stalls\x12'\n" +
+	"\x0fmetadata_offset\x18\x04 \x01(\x03R\x0emetadataOffset\"\x9c\x01\n" +
 	"\n" +
 	"QueueStall\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +

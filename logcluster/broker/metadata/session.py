@@ -205,6 +205,11 @@ class BrokerLifecycle:
         """
         return None if self._confirmed_ms is None else self._clock.monotonic_ms() - self._confirmed_ms
 
+    def may_be_fenced(self) -> bool:
+        """Whether the controller may have given this broker's partitions to others."""
+        silence_ms = self.silence_ms
+        return self.is_fenced or silence_ms is None or silence_ms >= self._session_timeout_ms
+
     def report_log_directory_failure(self) -> None:
         """Tell the controller that this broker can hold nothing any more."""
         self._is_log_directory_failed = True

@@ -36,6 +36,7 @@ class Environment:
         letters: the dead-letter topics.
         image: returns the newest metadata.
         idle_ms_max: a queue without workers is abandoned after this time.
+        may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
         router: takes the records whose action is `route`.
         on_open: called with each queue that begins to load.
     """
@@ -49,6 +50,7 @@ class Environment:
     letters: DeadLetterTopics
     image: Callable[[], MetadataImage]
     idle_ms_max: int
+    may_be_fenced: Callable[[], bool] = lambda: False
     router: Router | None = None
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
     memory: WindowMemory = field(default_factory=WindowMemory)

@@ -94,7 +94,7 @@ class GroupQueues:
         self.policy = policy
         self.queues: dict[TopicIdPartition, QueuePartitionDriver] = {}
         self.direct_workers: dict[QueuePartitionDriver, DirectWorker] = {}
-        self.sessions = GroupSessions(on_end=self._on_session_end)
+        self.sessions = GroupSessions(on_end=self._on_session_end, metadata_offset=lambda: environment.image().offset)
         self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused))
         self._environment = environment
         self._led = led
@@ -151,6 +151,8 @@ class GroupQueues:
             queue.check()
         stalls = self._stalls.check(self.queues.values(), self._environment.clock.monotonic_ms())
         self.sessions.set_state(self.sessions.state._replace(stalls=stalls))
+        if self._environment.may_be_fenced():
+            self.sessions.notify_all()  # the workers then ask other brokers whether this one has been replaced
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""

@@ -19,6 +19,7 @@ from logcluster.broker.requests.partitions import NamesPartition, PartitionFinde
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import refuse_named_queue
+from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.queues.counts import CountBook
 from logcluster.core.queues.deliveries import Settlement
 from logcluster.core.queues.idleness import IDLE_MS_MAX
@@ -68,6 +69,7 @@ class LocalQueues:
         letters: DeadLetterTopics,
         add_to_transaction: AddToTransaction | None = None,
         idle_ms_max: int = IDLE_MS_MAX,
+        may_be_fenced: Callable[[], bool] = lambda: False,
         turns: LoopBudget | None = None,
         on_fault: FaultHandler | None = None,
     ) -> None:
@@ -87,6 +89,7 @@ class LocalQueues:
             letters=letters,
             image=image,
             idle_ms_max=idle_ms_max,
+            may_be_fenced=may_be_fenced,
         )
         self._transactions = QueueTransactions(add_to_transaction, clock=clock)
         self._groups: dict[str, GroupQueues] = {}
@@ -122,12 +125,14 @@ class LocalQueues:
         """Leaders, partitions, topics or settings may have changed."""
         if not self._groups:
             return
-        topic_ids = dict.fromkeys(partition.topic_id for partition in delta.changed_partitions)
-        names = frozenset(image.topics[topic_id].name for topic_id in topic_ids if topic_id in image.topics)
+        changed = _topic_names(image, delta.changed_partitions)
+        relocated = _topic_names(image, delta.with_new_leaders())
         for name, group in self._groups.items():
             group.set_policy(self.policy_of(name))
-            if names and any(not names.isdisjoint(session.topics) for session in group.sessions.by_id.values()):
+            if group.sessions.read_any(changed):
                 group.refresh()
+            if group.sessions.read_any(relocated):
+                group.sessions.notify_all()  # a worker may have no session with the new leader
 
     def unload(self, leadership: Leadership) -> None:
         """Close the queues of a partition that has become read-only. Their stored state stays."""
@@ -450,3 +455,8 @@ class LocalQueues:
         found = self._groups.get(group)
         if found is not None:
             found.end_session(session_id)
+
+
+def _topic_names(image: MetadataImage, partitions: Iterable[PartitionRegistration]) -> frozenset[str]:
+    topic_ids = dict.fromkeys(partition.topic_id for partition in partitions)
+    return frozenset(image.topics[topic_id].name for topic_id in topic_ids if topic_id in image.topics)

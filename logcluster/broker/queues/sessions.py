@@ -36,6 +36,8 @@ class SessionState(NamedTuple):
     is_paused: bool
     stalls: tuple[QueueStall, ...] = ()
     """Of all the group's topics; a worker may see those of its own."""
+    metadata_offset: int = 0
+    """Of this broker's metadata when the state is sent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +75,7 @@ class Connection:
                 return None
             if self._sent_version != self._sessions.version:
                 self._sent_version = self._sessions.version
-                return self._sessions.state
+                return self._sessions.state._replace(metadata_offset=self._sessions.metadata_offset())
             self._changed = asyncio.get_running_loop().create_future()
             await self._changed
 
@@ -115,6 +117,7 @@ class GroupSessions:
 
     Args:
         on_end: called with a session that has ended.
+        metadata_offset: returns the offset of this broker's metadata.
 
     Attributes:
         order: the ordering that all workers use; None while there are no workers.
@@ -122,8 +125,9 @@ class GroupSessions:
         version: grows whenever the state must be sent again.
     """
 
-    def __init__(self, *, on_end: Callable[[QueueSession], None]) -> None:
+    def __init__(self, *, on_end: Callable[[QueueSession], None], metadata_offset: Callable[[], int]) -> None:
         self._on_end = on_end
+        self.metadata_offset = metadata_offset
         self.by_id: dict[str, QueueSession] = {}
         self.order: QueueOrder | None = None
         self.state = SessionState(0, is_paused=False)
@@ -131,6 +135,10 @@ class GroupSessions:
 
     def __len__(self) -> int:
         return len(self.by_id)
+
+    def read_any(self, topics: frozenset[str]) -> bool:
+        """Whether a session is for one of these topics."""
+        return bool(topics) and any(not topics.isdisjoint(session.topics) for session in self.by_id.values())
 
     def open(self, request: OpenSession, caller: Caller) -> Connection:
         """Begin a session, or go on with it over another stream.

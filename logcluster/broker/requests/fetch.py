@@ -14,6 +14,8 @@ on those: it sends the consumer back to the leader.
 Records in the object store are loaded in the background. The fetch waits for them as for new records, so they never
 delay its other partitions.
 
+On a broker that may have been fenced, a wait that finds no records ends early and fails (`replication.isolation`).
+
 Source: KIP-320 (epochs), KIP-207, KIP-392 (followers).
 """
 
@@ -27,6 +29,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.replication.following import Following
+from logcluster.broker.replication.isolation import refuse_idle_reader
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import RemoteReads
@@ -59,12 +62,15 @@ from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
+from logcluster.runtime.ticks import next_tick
 
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
 ENDED_PER_S: Final = 5_000
-"""Waits that `end_some_waits` ends."""
+"""The rate at which many waits are ended, so that other work gets its turns."""
 FOLLOWER_RECHECK_MS: Final = 500
 """How often a fetch that waits at a follower checks that the follower may still serve it."""
+ISOLATED_WAIT_MS: Final = 1_000
+"""How long a fetch waits on a broker that may have been fenced, and how often waiting fetches check for that."""
 LOAD_RECHECK_MS: Final = 100
 """How often a fetch that waits for the object store asks again, in case its load had to wait for memory."""
 LOAD_WAIT_MS: Final = 3_000
@@ -134,6 +140,7 @@ class FetchHandler:
     Args:
         turns: the budget that all long-running work on this event loop shares.
         follower_reads: without it, only leaders serve.
+        may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
     """
 
     def __init__(
@@ -145,7 +152,10 @@ class FetchHandler:
         turns: LoopBudget | None = None,
         access: Access,
         follower_reads: FollowerReads | None = None,
+        may_be_fenced: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._may_be_fenced = may_be_fenced
+        self._is_watching_contact = False
         self.follower_reads = follower_reads
         self._partitions = partitions
         self._access = access
@@ -170,9 +180,21 @@ class FetchHandler:
     def end_some_waits(self) -> None:
         """Answer those who wait now and may be sent away, soon; so few at a time that others get their turns."""
         self._ends += 1
-        loop = asyncio.get_running_loop()
-        for index, woken in enumerate([woken for woken, may_end in self._waiting.items() if may_end]):
-            loop.call_later(index / ENDED_PER_S, _wake, woken)
+        _wake_gradually([woken for woken, may_end in self._waiting.items() if may_end])
+
+    def _watch_contact(self) -> None:
+        """One timer serves all waiting fetches, and runs only while there are some."""
+        if not self._is_watching_contact:
+            self._is_watching_contact = True
+            loop = asyncio.get_running_loop()
+            loop.call_at(next_tick(loop, ISOLATED_WAIT_MS / 1000), self._check_contact)
+
+    def _check_contact(self) -> None:
+        self._is_watching_contact = False
+        if self._waiting:
+            if self._may_be_fenced():
+                _wake_gradually(list(self._waiting))
+            self._watch_contact()
 
     async def fetch(
         self,
@@ -210,8 +232,10 @@ class FetchHandler:
                 self._count(budget)
                 return parts
             wait_ms, sizes = LOAD_WAIT_MS, (1, size_bytes_max, size_bytes_default)
-        deadline_ms = self._clock.monotonic_ms() + wait_ms
+        began_ms = self._clock.monotonic_ms()
+        deadline_ms = began_ms + wait_ms
         ends = self._ends if may_end else None
+        refuses_idle = False
         loop = asyncio.get_running_loop()
         while True:
             woken: asyncio.Future[None] = loop.create_future()
@@ -222,8 +246,14 @@ class FetchHandler:
                 budget = _Budget(*sizes, as_records=as_records)
                 # Such a client would take an empty response for the end of the partition.
                 budget.may_load = not is_immediate or self._clock.monotonic_ms() < deadline_ms
+                budget.refuses_idle = refuses_idle
                 parts, is_complete = await self._read_all(caller, items, budget, write)
                 remaining_ms = deadline_ms - self._clock.monotonic_ms()
+                if budget.is_untouched and not (is_immediate or refuses_idle) and self._may_be_fenced():
+                    # Not at once, because some clients repeat a failed fetch without a pause.
+                    remaining_ms = min(remaining_ms, began_ms + ISOLATED_WAIT_MS - self._clock.monotonic_ms())
+                    if refuses_idle := remaining_ms <= 0:
+                        continue
                 is_late = remaining_ms <= 0 and not (is_immediate and budget.may_load)
                 if is_complete or is_late or self._is_ending or ends not in {None, self._ends}:
                     self._count(budget)
@@ -235,6 +265,7 @@ class FetchHandler:
                     remaining_ms = min(remaining_ms, LOAD_RECHECK_MS)
                 timer = loop.call_later(remaining_ms / 1000, _wake, woken)
                 self._waiting[woken] = may_end
+                self._watch_contact()
                 await woken
             finally:
                 self._waiting.pop(woken, None)
@@ -342,6 +373,8 @@ class FetchHandler:
             if fetched.preferred_read_replica is not None:
                 self.follower_reads.redirect_count += 1
                 return fetched, 0
+        if budget.refuses_idle and item.fetch_offset >= _end_offset(item, fetched):
+            refuse_idle_reader(role)
         return fetched, await self._read_records(partition, item, fetched, budget)
 
     async def _read_as_follower(
@@ -452,13 +485,16 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
     )
 
 
+def _end_offset(item: FetchPartition, fetched: FetchedPartition) -> int:
+    return fetched.last_stable_offset if item.is_committed_only else fetched.high_watermark
+
+
 def _counted_size_bytes(item: FetchPartition, fetched: FetchedPartition, size_bytes: int) -> int:
     """What a partition contributes to the minimum size of a response.
 
     A read that stopped before the end counts as full, even if its records were all aborted: waiting cannot add to it.
     """
-    end_offset = fetched.last_stable_offset if item.is_committed_only else fetched.high_watermark
-    if item.fetch_offset < fetched.next_offset < end_offset:
+    if item.fetch_offset < fetched.next_offset < _end_offset(item, fetched):
         return max(size_bytes, item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT)
     return size_bytes
 
@@ -501,6 +537,12 @@ def _wake(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
+def _wake_gradually(futures: Sequence[asyncio.Future[None]]) -> None:
+    loop = asyncio.get_running_loop()
+    for index, future in enumerate(futures):
+        loop.call_later(index / ENDED_PER_S, _wake, future)
+
+
 class _Budget:
     """The remaining size of a response, including its envelope.
 
@@ -517,6 +559,7 @@ class _Budget:
         "is_untouched",
         "loading",
         "may_load",
+        "refuses_idle",
         "room",
         "size_bytes_min",
     )
@@ -533,6 +576,8 @@ class _Budget:
         self.loading: RemoteReads | None = None
         """Set if the records of any partition are being loaded from the object store."""
         self.may_load = True
+        self.refuses_idle = False
+        """Whether partitions without new records fail, because this broker may no longer lead them."""
         if as_records:
             self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
             self.first_size_bytes_max = min(self.first_size_bytes_max, BATCH_SIZE_BYTES_MAX)

@@ -16,6 +16,7 @@ from logcluster.broker.queues.inspection import DescribedPartition, DescribedSes
 from logcluster.broker.queues.partition_driver import Notify
 from logcluster.broker.queues.responses import AcquiredPart, Limits, ResponseBuilder
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
+from logcluster.broker.replication.isolation import refuse_idle_reader
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
@@ -318,6 +319,12 @@ class QueueWorker:
         """Raises LogClusterError: the worker may not read the partition, or this broker does not lead it."""
         self._access.check(self.caller, Operation.READ_TOPIC, item.topic)
         self._queues.leadership(item)
+
+    def check_idle_partition(self, item: NamesPartition) -> None:
+        """As `check_partition` after a wait that found no records; also see `replication.isolation`."""
+        self.check_partition(item)
+        if self._queues.environment.may_be_fenced():
+            refuse_idle_reader(self._queues.leadership(item))
 
     def open_session(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from logcluster.client.context import Context
@@ -11,7 +12,7 @@ from logcluster.client.fetching.partition_source import PartitionSource
 from logcluster.client.fetching.subscription import PartitionState, Subscription
 from logcluster.client.offsets import look_up_offsets, retry_lookup
 from logcluster.client.records import PartitionKey, Point, Points, Timestamp, normalize_point
-from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidRequest, LogClusterError, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import AclOperation
 
@@ -138,7 +139,8 @@ class Selection(PartitionSource):
         """Read partitions that are added later, from their beginning, because nothing of them was there before."""
         while True:
             await self._context.clock.sleep_ms(self._context.options.metadata_age_ms_max)
-            self._metadata.request_refresh()
+            with suppress(LogClusterError):  # the next round tries again
+                await self._metadata.refresh()
             if not isinstance(self._range.start, Mapping):
                 self.add_partitions("earliest")
             fetcher.pump()

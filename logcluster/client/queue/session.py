@@ -95,6 +95,8 @@ class Session:
         self._session_id = session_id
         self._stream: Any = None
         self._outdated = asyncio.Event()
+        self._metadata_offset = 0
+        self._has_news = asyncio.Event()
 
     def open_anew(self) -> None:
         """Name what is held once more."""
@@ -155,6 +157,7 @@ class Session:
         async with TaskScope(f"client/queue-{self.broker_id}", on_fault=lambda _name, _error: None) as scope:
             tasks = [
                 scope.spawn(self._follow(messages), name="follow"),
+                scope.spawn(self._follow_leaders(), name="leaders"),
                 scope.spawn(self._fetch(), name="fetch"),
                 scope.spawn(self._outdated.wait(), name="outdated"),
             ]
@@ -184,6 +187,7 @@ class Session:
     def _on_message(self, message: pb.OpenQueueSessionResponse) -> None:
         self.lock_duration_ms = message.lock_duration_ms
         self.is_paused = message.is_paused
+        self._metadata_offset = message.metadata_offset
         known = {(stall.topic, stall.partition): stall.reason for stall in self.stalls}
         self.stalls = tuple(map(stall_from_message, message.stalls))
         for stall in self.stalls:
@@ -208,8 +212,20 @@ class Session:
     async def _follow(self, messages: Any) -> None:
         async for message in messages:
             self._on_message(message)
-            self._context.metadata.request_refresh()  # perhaps other partitions are led there
+            self._has_news.set()
         raise RequestTimedOut(f"broker {self.broker_id} closed the session")
+
+    async def _follow_leaders(self) -> None:
+        """Refresh the metadata after each message, until it is as new as the broker's: another broker may lag."""
+        context, attempts = self._context, 0
+        while True:
+            if context.cache.metadata_offset >= self._metadata_offset:
+                attempts = 0
+                await self._has_news.wait()
+            self._has_news.clear()
+            context.metadata.request_refresh()
+            attempts += 1
+            await self._clock.sleep_ms(context.policy.delay_ms(attempts, context.generator))
 
     # Records.
 

@@ -6,7 +6,7 @@ A response contains record batches, and the ranges of offsets in them that the m
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -75,8 +75,10 @@ class ShareFetchRequests:
             return self._fetched(worker, message, (), await self._end(session, worker, message, batches), {}, batches)
         self._change(session, worker, message)
         settled = self._settle(worker, message, batches)
-        refused = self._refused(session, worker)
+        refused = self._refused(session, worker.check_partition)
         parts, throttle_ms = await self._acquire(session, worker, message, refused)
+        if not (parts or refused or throttle_ms) and message.max_wait_ms > 0 and message.max_records > 0:
+            refused = self._refused(session, worker.check_idle_partition)
         try:
             errors = await settled
         except asyncio.CancelledError:
@@ -151,12 +153,12 @@ class ShareFetchRequests:
             raise UnknownTopicId("unknown topic id")
         return FetchPartition(topic.name, key.partition, 0, topic_id=key.topic_id)
 
-    def _refused(self, session: ShareSession, worker: QueueWorker) -> Errors:
+    def _refused(self, session: ShareSession, check: Callable[[FetchPartition], None]) -> Errors:
         """The session's partitions that the member may not read, or this broker does not lead, and why."""
         refused: dict[TopicIdPartition, LogClusterError] = {}
         for key in session.partitions:
             try:
-                worker.check_partition(self._named(key))
+                check(self._named(key))
             except LogClusterError as error:
                 refused[key] = error
         return refused

@@ -374,3 +374,15 @@ async def test_a_second_entry_for_a_partition_does_not_replace_the_first() -> No
         ]
         assert await member.acknowledge(topics=[kind(topic_id=TOPIC, partitions=twice)]) == InvalidRequest.code
         assert await member.acknowledge((0, 0, [RELEASE])) == 0
+
+
+@in_virtual_time
+async def test_a_leader_that_may_have_been_replaced_sends_an_idle_member_away() -> None:
+    async with ShareBroker() as broker:
+        broker.produce(b"a")
+        member = Member(broker)
+        broker.queues.environment.may_be_fenced = lambda: True
+        with patch.dict(broker.partition.leadership.state.remotes, {2: None}):
+            assert await member.values() == [b"a"]
+            assert (await member.fetch()).error_code == NotLeaderOrFollower.code
+            assert await member.values(max_wait_ms=0) == []

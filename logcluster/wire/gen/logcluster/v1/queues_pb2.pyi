@@ -202,8 +202,9 @@ Global___HeldRange: _TypeAlias = HeldRange  # noqa: Y015
 
 @_typing.final
 class OpenQueueSessionResponse(_message.Message):
-    """Sent when the session starts, and again when a field changes or this broker gains or loses the
-    leadership of one of the partitions.
+    """Sent when the session starts, when one of the first three fields changes, and when a partition of the
+    session's topics is created or has a new leader. A broker that has lost contact with the controller
+    sends it every second. After each one but the first, look up the leaders again.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -211,9 +212,14 @@ class OpenQueueSessionResponse(_message.Message):
     LOCK_DURATION_MS_FIELD_NUMBER: _builtins.int
     IS_PAUSED_FIELD_NUMBER: _builtins.int
     STALLS_FIELD_NUMBER: _builtins.int
+    METADATA_OFFSET_FIELD_NUMBER: _builtins.int
     lock_duration_ms: _builtins.int
     """A record returns to the queue if its lock is not renewed within this time."""
     is_paused: _builtins.bool
+    metadata_offset: _builtins.int
+    """The offset of this broker's metadata. Leaders from a `GetMetadataResponse` with a lower offset may
+    be outdated.
+    """
     @_builtins.property
     def stalls(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueStall]:
         """Up to 100 stalls in the session's topics on this broker that have lasted for several seconds."""
@@ -224,10 +230,11 @@ class OpenQueueSessionResponse(_message.Message):
         lock_duration_ms: _builtins.int = ...,
         is_paused: _builtins.bool = ...,
         stalls: _abc.Iterable[Global___QueueStall] | None = ...,
+        metadata_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "lock_duration_ms", b"lock_duration_ms", "stalls", b"stalls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "lock_duration_ms", b"lock_duration_ms", "metadata_offset", b"metadata_offset", "stalls", b"stalls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
