@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 
 from logcluster.broker.queues import waiting
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
@@ -126,7 +127,10 @@ class LocalQueues:
         if not self._groups:
             return
         changed = _topic_names(image, delta.changed_partitions)
-        relocated = _topic_names(image, delta.with_new_leaders())
+        steps = zip_longest(delta.earlier_partitions, delta.changed_partitions)  # the former may be empty
+        relocated = _topic_names(
+            image, (now for before, now in steps if before is None or before.leader_id != now.leader_id)
+        )
         for name, group in self._groups.items():
             group.set_policy(self.policy_of(name))
             if group.sessions.read_any(changed):

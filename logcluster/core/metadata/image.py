@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import zip_longest
 from typing import Final
 
 from logcluster.core.metadata.balance_intents import BalanceIntents
@@ -85,11 +84,6 @@ class MetadataDelta:
         if len(self.earlier_partitions) == len(self.changed_partitions):
             return zip(self.earlier_partitions, self.changed_partitions, strict=True)
         return ((before.partition(one.topic_id, one.partition), one) for one in self.changed_partitions)
-
-    def with_new_leaders(self) -> Iterable[PartitionRegistration]:
-        """The changed partitions, except for those that are known to have kept their leader."""
-        steps = zip_longest(self.earlier_partitions, self.changed_partitions)
-        return (now for earlier, now in steps if earlier is None or earlier.leader_id != now.leader_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
