@@ -10,6 +10,8 @@ from logcluster.model.errors import PreconditionFailed
 from logcluster.runtime.clock import Clock
 
 POLL_MS: Final = 20
+POLL_MS_MAX: Final = 320
+"""The pause doubles, because reading the offsets through a relay also counts the queue."""
 WAIT_MS_MAX: Final = 5_000
 
 
@@ -28,11 +30,13 @@ async def await_transactions(
     """
     deadline_ms = clock.monotonic_ms() + min(timeout_ms, WAIT_MS_MAX)
     stable_offset, end_offset = await offsets()
+    pause_ms = POLL_MS
     while stable_offset < end_offset:
         if clock.monotonic_ms() >= deadline_ms:
             raise PreconditionFailed(
                 f"{refusal}, because an open transaction has written to the queue",
                 hint=f"try again when it has ended; {OPEN_TRANSACTION_HINT}",
             )
-        await clock.sleep_ms(POLL_MS)
+        await clock.sleep_ms(min(pause_ms, max(1, deadline_ms - clock.monotonic_ms())))
+        pause_ms = min(2 * pause_ms, POLL_MS_MAX)
         stable_offset, _ = await offsets()
