@@ -76,14 +76,14 @@ async def test_an_auto_delete_queue_stays_until_its_native_workers_have_left_too
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])
-@pytest.mark.parametrize("way", ["ack", "transactional-ack", "transactional-offsets"])
+@pytest.mark.parametrize("way", ["ack", "transactional-ack", "offsets", "transactional-offsets"])
 def test_settling_a_record_of_a_deleted_topic_fails_at_once(way, is_recreated):
     async def script(cluster, client):
         await client.admin.create_topic("jobs", partitions=1)
         await client.admin.create_topic("results", partitions=1)
         async with client.producer() as producer:
             await producer.send("jobs", b"old")
-        is_consumer = way == "transactional-offsets"
+        is_consumer = way.endswith("offsets")
         source = (
             client.consumer("jobs", group="g", start="earliest") if is_consumer else client.queue("jobs", group="g")
         )
@@ -97,6 +97,8 @@ def test_settling_a_record_of_a_deleted_topic_fails_at_once(way, is_recreated):
             async def settle():
                 if way == "ack":
                     return await reader.ack(records)
+                if way == "offsets":
+                    return await reader.commit()
                 async with producer.transaction(reader if is_consumer else None) as transaction:
                     await transaction.send("results", b"result")
                     if not is_consumer:

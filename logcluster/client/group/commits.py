@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership, to_assignment
-from logcluster.client.retry import Doubt, is_transient
+from logcluster.client.retry import Doubt
 from logcluster.model.errors import (
     LogClusterError,
     TopicAuthorizationFailed,
@@ -68,11 +68,12 @@ class Commits:
             response: pb.CommitOffsetsResponse = await self._calls.call(
                 request.group, lambda stub: stub.CommitOffsets, request, timeout_ms=timeout_ms, on_failure=doubt.note
             )
-        return {
-            item: doubt.about(error_from_detail(result.error))
+        errors = {
+            item: error_from_detail(result.error)
             for item, result in zip(sorted(positions), response.results, strict=True)
             if result.HasField("error") and result.error.code
         }
+        return {item: doubt.about(self._deletion_error(error, [item]) or error) for item, error in errors.items()}
 
     async def commit_with(
         self, transaction: TransactionIdentity, positions: Mapping[AssignedPartition, Position]
@@ -85,14 +86,10 @@ class Commits:
         """
         request = self._request(positions)
         request.transaction.CopyFrom(transaction_to_message(transaction))
-        deleted: LogClusterError | None = None
 
-        def first_error(response: pb.CommitOffsetsResponse) -> LogClusterError | None:
-            nonlocal deleted
-            error = _first_refusal(response)
-            if isinstance(error, UnknownTopicId | UnknownTopicOrPartition):
-                deleted = self._calls.deletion_error(positions)
-            return deleted or error
+        def end_if_deleted(error: LogClusterError) -> None:
+            if deleted := self._deletion_error(error, positions):
+                raise deleted
 
         async with self._lock:
             self._sequence += 1
@@ -102,9 +99,13 @@ class Commits:
                 lambda stub: stub.CommitOffsets,
                 request,
                 timeout_ms=None,
-                first_error=first_error,
-                is_worth_it=lambda error: deleted is None and is_transient(error),
+                first_error=_first_refusal,
+                on_failure=end_if_deleted,
             )
+
+    def _deletion_error(self, error: LogClusterError, items: Iterable[AssignedPartition]) -> LogClusterError | None:
+        is_unknown = isinstance(error, UnknownTopicId | UnknownTopicOrPartition)
+        return self._calls.deletion_error(items) if is_unknown else None
 
     def _request(self, positions: Mapping[AssignedPartition, Position]) -> pb.CommitOffsetsRequest:
         """The positions are of this moment's membership.

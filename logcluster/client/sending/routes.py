@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from logcluster.client.context import Context
 from logcluster.client.metadata import Metadata
 from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
 from logcluster.client.sending.arguments import checked_partition
 from logcluster.client.sending.partitioner import StickyPartition, key_hash
-from logcluster.model.errors import LogClusterError, UnknownTopicId, UnknownTopicOrPartition
+from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.model.probes import probe
 from logcluster.runtime import forks
+
+DELETED_HINT: Final = "send the record again if it belongs in a new topic of that name"
 
 
 class _Queues(dict[int, PartitionQueue]):
@@ -129,19 +133,11 @@ class Routes(dict[str, Route]):
         cache = self._metadata.cache
         has_lost = False
         for topic, route in list(self.items()):
-            if cache.is_gone(topic, route.topic_id):
+            if deleted := cache.deletion_error(topic, route.topic_id, hint=DELETED_HINT):
                 probe("client.producer.topic_gone")
                 del self[topic]
-                self._accumulator.retire_topic(topic, self._why_gone(topic))
+                self._accumulator.retire_topic(topic, deleted)
                 has_lost = True
             elif (partition_count := cache.partition_count(topic)) not in {0, route.partition_count}:
                 route.has_new_partitions(partition_count)
         return has_lost
-
-    def _why_gone(self, topic: str) -> LogClusterError:
-        if self._metadata.cache.topic(topic) is None:
-            return UnknownTopicOrPartition(f"topic {topic!r} no longer exists")
-        return UnknownTopicId(
-            f"topic {topic!r} was deleted and recreated; the record was addressed to the deleted topic",
-            hint="send the record again if it belongs in the new topic",
-        )

@@ -17,6 +17,7 @@ from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.partitioner import key_hash
+from logcluster.client.sending.routes import DELETED_HINT
 from logcluster.model.errors import Disconnected, LogClusterError, RequestError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX
 from logcluster.model.rights import AclOperation
@@ -229,8 +230,7 @@ class SideSender(ABC, Generic[Extra]):
                 batch.unknown_error = batch.unknown_error or error
             if isinstance(error, UnknownTopicId | UnknownTopicOrPartition):  # deleted, or too new for the broker
                 self._context.metadata.request_refresh()
-                hint = "send the record again if it belongs in a new topic of that name"
-                if deleted := cache.deletion_error(batch.topic, topic_id, hint=hint):
+                if deleted := cache.deletion_error(batch.topic, topic_id, hint=DELETED_HINT):
                     raise deleted
 
         if batch.is_done:
