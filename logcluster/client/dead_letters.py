@@ -19,9 +19,9 @@ from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.redrive.settlement import OnProgress, Settlement
+from logcluster.client.redrive.settlement import DeadLetterJob, OnProgress
 from logcluster.client.redrive.survey import Survey
-from logcluster.client.redrive.targets import RedriveTargets, compacted_topics
+from logcluster.client.redrive.targets import RedriveTargets, find_compaction
 from logcluster.client.redrive.undecided import UndecidedOffsets
 from logcluster.client.redrive.values import (
     DeadLetter,
@@ -174,7 +174,7 @@ class DeadLetters:
         if only_group and to is not None:
             raise InvalidRequest("`only_group` and `to` cannot be combined")
         admin = self._client.admin
-        work = Settlement(
+        work = DeadLetterJob(
             self._client.admin,
             self._context.clock,
             "redriven",
@@ -199,7 +199,8 @@ class DeadLetters:
                 hint=f"{error.hint}; to reach only the group's own queue, use --only-group (`only_group=True`)",
             ) from error
         others = {name: tuple(sorted(groups - {group})) for name, groups in readers.items() if groups - {group}}
-        return replace(receipt, other_groups=others, compacted_topics=await compacted_topics(admin, receipt.topics))
+        compacted, unknown = await find_compaction(admin, receipt.topics)
+        return replace(receipt, other_groups=others, compacted_topics=compacted, unchecked_topics=unknown)
 
     async def purge(
         self,
@@ -239,7 +240,7 @@ class DeadLetters:
         Cancellation:
             The last transaction may or may not have been committed.
         """
-        work = Settlement(self._client.admin, self._context.clock, "purged", rate=None, on_progress=on_progress)
+        work = DeadLetterJob(self._client.admin, self._context.clock, "purged", rate=None, on_progress=on_progress)
         work.limit(select, should_stop)
         return await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
 
@@ -334,7 +335,7 @@ class DeadLetters:
         }
 
     async def _find_undecided(
-        self, topic: str, ends: Sequence[int], work: Settlement | None = None
+        self, topic: str, ends: Sequence[int], work: DeadLetterJob | None = None
     ) -> dict[int, UndecidedOffsets]:
         spans = await self._spans(topic, ends, None if work is None else work.selection.offsets)
         found = {partition: UndecidedOffsets(span) for partition, span in spans.items()}
@@ -347,7 +348,11 @@ class DeadLetters:
         return found
 
     async def _undecided(
-        self, topic: str, ends: Sequence[int], is_wanted: Callable[[DeadLetter], bool], work: Settlement | None = None
+        self,
+        topic: str,
+        ends: Sequence[int],
+        is_wanted: Callable[[DeadLetter], bool],
+        work: DeadLetterJob | None = None,
     ) -> AsyncGenerator[DeadLetter, None]:
         undecided = await self._find_undecided(topic, ends, work)
         spans = {partition: found.offsets.bounds() for partition, found in undecided.items()}
@@ -366,7 +371,7 @@ class DeadLetters:
     # Settling.
 
     async def _settle(
-        self, group: str, work: Settlement, *, where: Where | None, topic: str | None, dry_run: bool
+        self, group: str, work: DeadLetterJob, *, where: Where | None, topic: str | None, dry_run: bool
     ) -> DeadLetterReceipt:
         is_wanted = _filter(group, where)
         name = await self._source(group, topic)

@@ -288,6 +288,9 @@ async def test_a_preview_names_compacted_destinations(world, client):
     await work(world, client, "g", rejects=[b"bad"])
     assert (await client.dead_letters.redrive("g", dry_run=True)).compacted_topics == ()
     assert (await client.dead_letters.redrive("g", to="table", dry_run=True)).compacted_topics == ("table",)
+    with mock.patch.object(type(client.admin), "describe_config", side_effect=TopicAuthorizationFailed()):
+        receipt = await client.dead_letters.redrive("g", to="table", dry_run=True)
+    assert (receipt.compacted_topics, receipt.unchecked_topics) == ((), ("table",))
 
 
 @simulated

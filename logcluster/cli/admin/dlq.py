@@ -156,19 +156,16 @@ async def redrive(
         send = partial(
             client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
         )
-        other_groups: Mapping[str, tuple[str, ...]] = {}
-        compacted: tuple[str, ...] = ()
+        preview = None
         if dry_run or not only_group:
             with _reporting_progress(f"counting dead letters of {group}", "counted") as on_progress:
-                receipt = await send(dry_run=True, on_progress=on_progress)
-            other_groups, compacted = receipt.other_groups, receipt.compacted_topics
-            _name_other_groups(group, other_groups)
-            for name in compacted:
-                note(f"warning: {name} is compacted, so the copies replace any newer values of their keys")
+                receipt = preview = await send(dry_run=True, on_progress=on_progress)
+            _name_other_groups(group, preview.other_groups)
+            _warn_of_compaction(preview)
         if not dry_run:
-            if compacted:
+            if preview and preview.compacted_topics:
                 require_yes(settings, "Send the records anyway?", yes=yes)
-            elif other_groups:
+            elif preview and preview.other_groups:
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
             with _reporting_progress(f"redriving dead letters of {group}", "redrove") as on_progress:
                 receipt = await send(dry_run=False, on_progress=on_progress)
@@ -177,7 +174,7 @@ async def redrive(
         elif not receipt.count:
             await note_standby(client)
     verb = "would redrive" if dry_run else "redrove"
-    _report(settings, receipt, verb, "to", other_groups={name: list(groups) for name, groups in other_groups.items()})
+    _report(settings, receipt, verb, "to", **_side_effects(preview or receipt))
     _note_missing_permission(receipt, "read" if only_group else "write")
 
 
@@ -246,6 +243,21 @@ def _reporting_progress(title: str, verb: str) -> Iterator[OnProgress]:
             if count:
                 note(f"{verb} {count_text(count, 'dead letter')} before stopping; run the command again to continue")
             raise
+
+
+def _warn_of_compaction(preview: DeadLetterReceipt) -> None:
+    for name in preview.compacted_topics:
+        note(f"warning: {name} is compacted, so the copies replace any newer values of their keys")
+    for name in preview.unchecked_topics:
+        note(f"cannot tell whether {name} is compacted, because you may not read its settings")
+
+
+def _side_effects(preview: DeadLetterReceipt) -> dict[str, object]:
+    return {
+        "other_groups": {name: list(groups) for name, groups in preview.other_groups.items()},
+        "compacted_topics": list(preview.compacted_topics),
+        "unchecked_topics": list(preview.unchecked_topics),
+    }
 
 
 def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, preposition: str, **more: object) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.client.admin.cluster import Admin
+from logcluster.client.admin.descriptions import is_compacted
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.client.redrive.values import DeadLetterListing
 from logcluster.model.cloud.queues import TOPIC_PREFIX
@@ -24,7 +25,7 @@ async def ensure_dead_letter_topic(admin: Admin, group: str) -> TopicFacts:
     """
     topic = (await admin.describe_group_config(group))["queue.dead.letter.topic"].value
     facts = await admin.create_topic(topic, config=TOPIC_CONFIG, exist_ok=True)
-    if "compact" in (await admin.describe_config(topic))["cleanup.policy"].value:
+    if is_compacted(await admin.describe_config(topic)):
         raise InvalidConfig(
             f"dead-letter topic {topic!r} is compacted: dead letters with the same key would replace one another"
         )

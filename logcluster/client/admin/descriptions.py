@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from logcluster.client.metadata_cache import BrokerFacts
@@ -268,3 +269,8 @@ def _remote_log_facts(remote: admin_pb2.RemoteLogStatus) -> RemoteLogFacts:
         manifest=remote.manifest,
         problems=tuple(RemoteLogProblem(kind=one.kind, message=one.message, hint=one.hint) for one in remote.problems),
     )
+
+
+def is_compacted(config: Mapping[str, ConfigValue]) -> bool:
+    """Whether the topic with these settings is compacted."""
+    return "compact" in config["cleanup.policy"].value

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from logcluster.client.admin.descriptions import is_compacted
 from logcluster.model.errors import (
     GroupAuthorizationFailed,
     InvalidRequest,
@@ -143,7 +144,7 @@ async def _plan(admin: Admin, topic: str, partitions: Iterable[int] | None, surv
         topic=topic,
         topic_id=facts.topic_id,
         partitions=tuple(ranges),
-        is_compacted=None if config is None else "compact" in config["cleanup.policy"].value,
+        is_compacted=None if config is None else is_compacted(config),
         groups=tuple(behind) if sees_all and is_complete else None,
         queues=visible_queues if sees_all and queues is not None else None,
         visible_groups=behind,

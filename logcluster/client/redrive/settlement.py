@@ -41,7 +41,7 @@ Settled = Literal["redriven", "purged"]
 OnProgress = Callable[[DeadLetterReceipt], object]
 
 
-class Settlement:
+class DeadLetterJob:
     """One redrive or purge: its options, its progress, and the transactions that settle its letters."""
 
     def __init__(
@@ -184,7 +184,7 @@ async def _try_marking(producer: Producer, letter: DeadLetter) -> None:
         await transaction.abort()
 
 
-def _write(transaction: Producer, batch: Sequence[DeadLetter], work: Settlement) -> None:
+def _write(transaction: Producer, batch: Sequence[DeadLetter], work: DeadLetterJob) -> None:
     """Send records back, and say in each partition of the dead letters what is settled there."""
     settled: dict[int, list[int]] = {}
     for letter in batch:

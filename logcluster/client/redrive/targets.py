@@ -7,10 +7,10 @@ rights. So a letter only returns to a topic that its group reads, or that the op
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.client.admin.cluster import Admin
+from logcluster.client.admin.descriptions import is_compacted
 from logcluster.client.admin.topic_readers import committed_topics, queued_topics
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import TopicAuthorizationFailed
@@ -20,14 +20,23 @@ DENIED: Final = "not authorized to access topic"
 DELETED: Final = "the original record is no longer in the log; redrive it with `--to TOPIC`, or to all groups"
 
 
-async def compacted_topics(admin: Admin, topics: Iterable[str]) -> tuple[str, ...]:
-    """The topics in which a copy would replace newer values of its key. Unreadable settings count as not compacted."""
-    found = []
+class Compaction(NamedTuple):
+    """The destinations in which a copy would replace newer values of its key, and those for which that is unknown."""
+
+    compacted: tuple[str, ...] = ()
+    unknown: tuple[str, ...] = ()
+
+
+async def find_compaction(admin: Admin, topics: Iterable[str]) -> Compaction:
+    """Read the topics' settings, which the right to write to them does not cover."""
+    compacted, unknown = [], []
     for topic in sorted(topics):
-        with suppress(TopicAuthorizationFailed):
-            if "compact" in (await admin.describe_config(topic))["cleanup.policy"].value:
-                found.append(topic)
-    return tuple(found)
+        try:
+            if is_compacted(await admin.describe_config(topic)):
+                compacted.append(topic)
+        except TopicAuthorizationFailed:
+            unknown.append(topic)
+    return Compaction(tuple(compacted), tuple(unknown))
 
 
 class RedriveTargets:

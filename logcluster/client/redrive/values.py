@@ -70,6 +70,8 @@ class DeadLetterReceipt:
     """Whether `should_stop` ended the call early."""
     compacted_topics: tuple[str, ...] = ()
     """For the dry run of a redrive, the destinations in which the copies would replace newer values of their keys."""
+    unchecked_topics: tuple[str, ...] = ()
+    """For the dry run of a redrive, the destinations that may be compacted: the caller may not read their settings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

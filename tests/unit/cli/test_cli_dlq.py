@@ -130,6 +130,8 @@ def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
         "left": {"old-0 does not exist": 2},
         "dry_run": True,
         "other_groups": {},
+        "compacted_topics": [],
+        "unchecked_topics": [],
     }
 
 
@@ -143,6 +145,11 @@ def test_a_redrive_to_a_compacted_topic_warns_and_asks(letters, monkeypatch):
     result = run("redrive", "workers")
     assert result.exit_code != 0 and "jobs is compacted" in result.output
     assert [options["dry_run"] for _, _, options in letters.calls] == [True]
+
+
+def test_the_json_output_names_compacted_destinations(letters):
+    letters.compacted_topics = ("jobs",)
+    assert json.loads(run("redrive", "workers", "--yes", "-o", "json").stdout)["compacted_topics"] == ["jobs"]
 
 
 def test_other_groups_are_named_before_anything_is_sent(letters, monkeypatch):

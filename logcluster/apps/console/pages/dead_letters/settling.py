@@ -32,7 +32,7 @@ from logcluster.apps.console.routing import Routes
 from logcluster.apps.console.visit import REFRESH_HEADER
 from logcluster.client.admin.topic_readers import groups_reading, queued_topics
 from logcluster.client.redrive.settlement import BATCH_RECORDS_MAX
-from logcluster.client.redrive.targets import compacted_topics
+from logcluster.client.redrive.targets import Compaction, find_compaction
 from logcluster.model.errors import ProducerFenced
 from logcluster.model.names import check_topic_name
 from logcluster.model.rights import AclOperation, ResourceType
@@ -87,7 +87,7 @@ async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
         plan = Plan(choice=choice, outlooks={"topic": outlook}, to=to.value)
     copies = plan.outlooks.get("everyone") or plan.outlooks["topic"]
     readers = await ctx.attempt(groups_reading(ctx.client.admin, copies.topics))
-    compacted = await ctx.attempt(compacted_topics(ctx.client.admin, copies.topics))
+    compaction = await ctx.attempt(find_compaction(ctx.client.admin, copies.topics))
     return ctx.render(
         "dead_letters/send_back.html",
         status=to.status,
@@ -99,7 +99,7 @@ async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
         default_rate=RATE_DEFAULT,
         rate_max=RATE_MAX,
         readers=None if readers.value is None else sorted(set().union(*readers.value.values())),
-        compacted=compacted.value or (),
+        compaction=compaction.value or Compaction(unknown=tuple(copies.topics)),
         to_error=to.error,
     )
 

@@ -13,6 +13,7 @@ from logcluster.apps.console.formats import count
 from logcluster.apps.console.pages.topics.lookups import contents, previewed_topic
 from logcluster.apps.console.pages.topics.partitions import Contents
 from logcluster.apps.console.routing import Routes
+from logcluster.client.admin.descriptions import is_compacted
 from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.metadata_cache import TopicFacts
@@ -52,7 +53,7 @@ async def _partitions_form(ctx: Context, topic: str, outcome: Outcome[int]) -> R
         error=outcome.error,
         topic=topic,
         facts=facts,
-        is_compacted=config is not None and "compact" in config["cleanup.policy"].value,
+        is_compacted=config is not None and is_compacted(config),
     )
 
 
