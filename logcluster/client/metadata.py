@@ -44,7 +44,8 @@ _STATES = {
     metadata_pb2.BROKER_STATE_SHUTTING_DOWN: "shutting-down",
 }
 _TOPIC_POLL_MS = 50
-_IDLE_REFRESH_MS = 60_000
+_IDLE_REFRESH_MS = 15_000
+"""Its own refresh counts as activity, so an idle client refreshes at twice this interval."""
 _FAILURE_DOUBLINGS_MAX = 3
 _LOST_LEADERS_MAX = 1_000
 """That a broker takes in one question; of more, the first need not wait for the last."""

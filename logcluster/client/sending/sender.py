@@ -19,6 +19,7 @@ from functools import partial
 from grpc.aio import AioRpcError
 
 from logcluster.client.context import Context
+from logcluster.client.fetching.stalls import LOG_INTERVAL_MS, QUIET_MS
 from logcluster.client.retry import retry
 from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
 from logcluster.client.sending.batch import Batch
@@ -36,6 +37,7 @@ from logcluster.model.errors import (
 from logcluster.model.probes import probe
 from logcluster.rpc.lane.calls import UnaryAnswer
 from logcluster.rpc.lane.stubs import UnaryUnaryMultiCallable
+from logcluster.runtime.log_rate_limit import LogRateLimit
 from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail, error_from_rpc
@@ -109,6 +111,7 @@ class Sender:
             self._policy, self._generator, trial_ms=self._stall_ms, broker_epoch=self._metadata.cache.broker_epoch
         )
         self._throttling = Throttling(context.clock, doing="writes")
+        self._warnings = LogRateLimit(context.clock, LOG_INTERVAL_MS)
         self._loop = asyncio.get_running_loop()
         self._dirty: dict[PartitionQueue, None] = {}
         self._active: dict[PartitionQueue, None] = {}
@@ -391,6 +394,10 @@ class Sender:
         if batch.is_done:
             return
         now_ms = self._clock.monotonic_ms()
+        if error.retriable and now_ms - batch.created_ms >= QUIET_MS and self._warnings.is_due():
+            waited_s = (now_ms - batch.created_ms) // 1000
+            text = "cannot write to %s-%d for %d s, retrying: %s: %s"
+            logger.warning(text, batch.topic, batch.partition, waited_s, type(error).__name__, error.message)
         backoff_ms = self._policy.delay_ms(batch.attempts, self._generator)
         queue.fail_attempt(batch, error, now_ms=now_ms, backoff_ms=backoff_ms)
 
