@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final
 
 from logcluster.core.metadata.chunked_map import Chunk
@@ -40,6 +41,10 @@ class EncodedPartitions:
         self._online: frozenset[int] = frozenset()
         self._kept: OrderedDict[TopicId, Encoded] = OrderedDict()
         self._kept_count = 0
+
+    def with_encoding(self, **options: object) -> EncodedPartitions:
+        """An empty cache whose encoder gets these additional arguments."""
+        return EncodedPartitions(self._turns, partial(self._encode, **options), cost=self._cost)
 
     async def of(self, topic: TopicImage, *, online: frozenset[int]) -> list[bytes]:
         """All partitions of a topic, in order.

@@ -26,6 +26,7 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
     Args:
         controller: returns this node's current view. A voter that won an election but is not active yet reports None.
         voters: returns the voters that this node knows; None if the node does not have the controller role.
+        has_controller: returns whether this node is a broker that is certainly not fenced.
     """
 
     def __init__(
@@ -37,7 +38,9 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         directory_id: bytes,
         controller: Callable[[], ControllerView],
         voters: Callable[[], raft_pb2.VoterSet] | None = None,
+        has_controller: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._has_controller = has_controller
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._incarnation_id = incarnation_id
@@ -63,4 +66,5 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
             term=view.term,
             voters=None if self._voters is None else self._voters(),
             is_controller=self._voters is not None,
+            has_controller=self._has_controller(),
         )

@@ -348,6 +348,7 @@ PROBES: Final[Mapping[str, str]] = {
     "broker.lifecycle.registers_again": "a broker found that its registration is not the current one",
     "broker.lifecycle.waits_for_predecessor": "a broker waited because its previous process is considered alive",
     "broker.lifecycle.too_old": "a broker learned that its version is too old for its cluster",
+    "broker.isolation.rivals_found": "a broker without a controller found that others may have replaced it",
     "broker.lifecycle.controller_silent": "a broker closed a session because the controller was unresponsive",
     "broker.records.deleted": "an operator deleted records",
     # Producers.

@@ -38,6 +38,7 @@ class Amqp(Component):
                 quotas=context.quotas,
                 budget=context.request_budget,
                 random_id=context.entropy.random_id,
+                is_isolated=context.isolation.is_isolated,
                 is_disk_full=lambda: context.logs.space.room >= DiskSpaceLevel.FULL,
             ),
             Logins(

@@ -6,10 +6,13 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 
+from logcluster.broker.controller.probing import LaneProber
 from logcluster.broker.metadata.controller_client import ControllerClient
+from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerIdentity, BrokerLifecycle
 from logcluster.broker.metadata.shared_images import SharedImages
+from logcluster.broker.replication.isolation import fail_waiting_writers
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
@@ -67,6 +70,15 @@ class BrokerCore:
         if config.is_broker:
             environment.settings.watch(ReplicaSettings.from_config, self.replicas.reconfigure)
             environment.settings.watch(lambda current: current.data.reserve_bytes, self.logs.space.set_reserve)
+        self.isolation = IsolationWatch(
+            config.node.id,
+            image=lambda: self.loader.image,
+            is_out_of_contact=self.lifecycle.is_out_of_contact,
+            prober=LaneProber(channels, cluster_id=config.cluster.id),
+            clock=environment.clock,
+            on_rivals=self._fail_replaced_writers,
+            on_fault=environment.on_fault,
+        )
         self.quotas = Quotas(clock=environment.clock, processor=environment.processor)
         self.storage_quotas = StorageQuotas(lambda: self.replicas.partitions)
         for subscriber in (self.replicas, self.quotas, self.storage_quotas):
@@ -75,6 +87,12 @@ class BrokerCore:
         self.lifecycle.storage_use = self.storage_quotas.measure
         self.lifecycle.waiting_use = self.storage_quotas.measure_waiting
         self.lifecycle.on_exhausted = self.storage_quotas.close
+
+    def _fail_replaced_writers(self) -> None:
+        for leadership in self.replicas.awaited_leaderships():
+            partition = self.loader.image.partition(leadership.replica.topic_id, leadership.replica.index)
+            if partition is not None and self.isolation.successor(partition) is not None:
+                fail_waiting_writers(leadership)
 
     def _open_logs(self, environment: Environment) -> LogManager:
         config = environment.config

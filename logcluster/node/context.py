@@ -9,6 +9,7 @@ from logcluster.api.node_status import NodeFacts, NodeStatus
 from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.forwarding import Forwarder
 from logcluster.broker.metadata.controller_client import ControllerClient
+from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.metadata.session import BrokerLifecycle
@@ -78,6 +79,7 @@ class NodeContext:
     controller_client: ControllerClient
     loader: MetadataLoader
     lifecycle: BrokerLifecycle
+    isolation: IsolationWatch
     producer_ids: ProducerIds
 
     # The partitions that this node hosts.

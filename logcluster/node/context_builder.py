@@ -126,6 +126,7 @@ class ContextBuilder:
             controller_client=broker.client,
             loader=broker.loader,
             lifecycle=broker.lifecycle,
+            isolation=broker.isolation,
             producer_ids=ProducerIds(broker.client),
             logs=broker.logs,
             replicas=broker.replicas,

@@ -62,7 +62,7 @@ class Kafka(Component):
     def __init__(self, context: NodeContext) -> None:
         self._context = context
         config, tls, scope = context.config, context.security.tls, TaskScope("kafka")
-        self._brokers = KafkaBrokers(context.image, broker_id=context.node_id)
+        self._brokers = KafkaBrokers(context.image, broker_id=context.node_id, isolation=context.isolation)
         self._fetch = FetchRequests(context.fetch, self._brokers, clock=context.clock, quotas=context.quotas)
         self.listener = KafkaListener(
             (*self._record_apis(), *self._cluster_apis(scope), *self._coordinator_apis()),

@@ -45,6 +45,7 @@ class Mqtt(Component):
                 quotas=context.quotas,
                 budget=context.request_budget,
                 random_id=context.entropy.random_id,
+                is_isolated=context.isolation.is_isolated,
             ),
             network=security.network or PacedTcpNetwork(),
             ssl_context=security.tls.server_context if security.tls else None,

@@ -102,6 +102,7 @@ class InternalServices(Component):
             directory_id=context.logs.identity.directory_id,
             controller=context.quorum.controller_view,
             voters=None if raft is None else partial(voters_of, raft),
+            has_controller=lambda: not context.lifecycle.may_be_fenced(),
         )
         server.add_internal(controller_pb2_grpc.add_NodeServiceServicer_to_server, probes)
         add_replication_service(ReplicationServicer(context.replicas), server.lane)

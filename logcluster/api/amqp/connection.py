@@ -22,6 +22,7 @@ from logcluster.api.amqp.memory import ContentMemory
 from logcluster.api.amqp.methods import NO_METHOD, Connection, Method
 from logcluster.api.client_ports import peer_of
 from logcluster.broker.authentication.logins import Login
+from logcluster.broker.metadata.isolation_watch import ISOLATED
 from logcluster.core.amqp.frames import HEARTBEAT, METHOD, PROTOCOL_HEADER
 from logcluster.core.amqp.tables import MalformedData
 from logcluster.model.errors import AuthenticationFailed, LogClusterError, RequestError, UnavailableError
@@ -301,6 +302,9 @@ class AmqpConnection(LaneProtocol):
             else:
                 self._hang_up(f"the handshake did not complete within {HANDSHAKE_TIMEOUT_MS // 1000} s")
         if self._is_ending:
+            return
+        if self._node.is_isolated():
+            self.force_close(ISOLATED)
             return
         try:
             self._listener.logins.check(self._login, self._certificate)

@@ -57,6 +57,7 @@ class ListenerContext:
     budget: RequestBudget
     random_id: Callable[[], bytes]
     is_disk_full: Callable[[], bool]
+    is_isolated: Callable[[], bool] = lambda: False
     totals: Totals = field(default_factory=Totals)
 
     def reportable(self, error: Exception) -> AmqpError:

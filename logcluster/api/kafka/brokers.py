@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 
 from logcluster.api.kafka.codec.partitions import Leader
+from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.model.caller import Caller
 from logcluster.model.ids import TopicId
 
@@ -38,14 +39,23 @@ class KafkaBrokers:
     Args:
         broker_id: the id of this broker.
         is_external: use the external addresses, and omit the brokers that have none.
+        isolation: without it, this broker is never considered cut off.
     """
 
-    def __init__(self, image: Callable[[], MetadataImage], *, broker_id: int, is_external: bool = False) -> None:
+    def __init__(
+        self,
+        image: Callable[[], MetadataImage],
+        *,
+        broker_id: int,
+        is_external: bool = False,
+        isolation: IsolationWatch | None = None,
+    ) -> None:
+        self._isolation = isolation
         self._image = image
         self.broker_id = broker_id
         self._is_external = is_external
         self.external: KafkaBrokers = (
-            self if is_external else KafkaBrokers(image, broker_id=broker_id, is_external=True)
+            self if is_external else KafkaBrokers(image, broker_id=broker_id, is_external=True, isolation=isolation)
         )
         """The view of clients on the external port."""
 
@@ -81,6 +91,22 @@ class KafkaBrokers:
         """One of them."""
         broker = self.image.brokers.get(broker_id)
         return None if broker is None or broker.is_fenced else self._endpoint(broker)
+
+    @property
+    def has_rivals(self) -> bool:
+        """Whether this broker is cut off from others, so that `likely_leader` can differ from its metadata."""
+        return self._isolation is not None and bool(self._isolation.rivals)
+
+    def likely_leader(self, partition: PartitionRegistration) -> int | None:
+        """The leader to name. A client stays with a broker that names itself, and never asks a better informed one."""
+        successor = None if self._isolation is None else self._isolation.successor(partition)
+        return partition.leader_id if successor is None else successor
+
+    def likely_coordinator(self, broker_id: int) -> int:
+        """As `likely_leader`, for a coordinator that the metadata places on this broker. Any rival knows better."""
+        if self._isolation is None or broker_id != self.broker_id or not self._isolation.is_isolated():
+            return broker_id
+        return next((rival for rival in sorted(self._isolation.rivals) if self.find(rival)), broker_id)
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """The name of a topic; None: none has this id, or this broker does not know yet."""

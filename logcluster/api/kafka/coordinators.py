@@ -80,7 +80,8 @@ class CoordinatorRequests:
     def _broker(self, place: Place, caller: Caller) -> KafkaBroker | LogClusterError:
         if isinstance(place, LogClusterError):
             return place
-        broker = self._brokers.seen_by(caller).find(place.broker_id)
+        seen = self._brokers.seen_by(caller)
+        broker = seen.find(seen.likely_coordinator(place.broker_id))
         return broker or CoordinatorNotAvailable(f"broker {place.broker_id} has no Kafka listener")
 
 

@@ -154,6 +154,8 @@ class KafkaMetadataRequests:
         encoded = self._encoded[key]
         if wanted.topics is None:
             encoded = self._encoded_of_all.get(key, encoded)
+        if self._brokers.has_rivals:
+            encoded = encoded.with_encoding(leader_of=self._brokers.likely_leader)
         return TopicAnswer(
             name=topic.name,
             topic_id=topic.topic_id,

@@ -17,6 +17,7 @@ from logcluster.api.mqtt.link import Link
 from logcluster.api.mqtt.scheduler import SHARE_COST_MAX
 from logcluster.api.mqtt.terms import CONNECT_BYTES_MAX, Terms, session_request, terms_of
 from logcluster.broker.authentication.logins import Login
+from logcluster.broker.metadata.isolation_watch import ISOLATED
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.decoding import decode, protocol_version
 from logcluster.core.mqtt.codec.fields import locate, violation
@@ -315,6 +316,8 @@ class MqttConnection(LaneProtocol):
 
     def check(self) -> None:
         """End the connection if it has missed a deadline, or may no longer stay. Called every `CHECK_INTERVAL_MS`."""
+        if self._context.is_isolated():
+            self.end(MqttError(Reason.SERVER_UNAVAILABLE, ISOLATED))
         if self._deadline_ms is not None:
             self._check_stage(self._deadline_ms - CHECK_INTERVAL_MS)
             return

@@ -66,6 +66,7 @@ class ListenerContext:
     quotas: Quotas
     budget: RequestBudget
     random_id: Callable[[], bytes]
+    is_isolated: Callable[[], bool] = lambda: False
     totals: Totals = field(default_factory=Totals)
     rights_version: int = 0
     _drops: LogRateLimit = field(init=False)

@@ -20,6 +20,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Coordinator, RecordCodec, Result
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
+from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -59,6 +60,9 @@ class CoordinatorRuntime:
     Args:
         store: the broker's store for all kinds of coordinator. Close it after all of them.
         on_fault: called with a task that failed because of a bug or a failed store. The node should stop.
+
+    Attributes:
+        may_be_replaced: requests are refused for a shard for which it returns True.
     """
 
     def __init__(
@@ -73,6 +77,7 @@ class CoordinatorRuntime:
         disk: DiskExecutor,
         on_fault: FaultHandler | None = None,
     ) -> None:
+        self.may_be_replaced: Callable[[PartitionRegistration], bool] = lambda _: False
         self._topic_name = coordinator.topic
         self._replicas = replicas
         self._broker_id = broker_id
@@ -213,6 +218,14 @@ class CoordinatorRuntime:
             )
         return shard
 
+    def serving_shard_of(self, key: str) -> Shard:
+        """As `shard_of`, but also raises CoordinatorNotAvailable if this broker may have been replaced."""
+        shard = self.shard_of(key)
+        topic = self._image.topic_by_name(self._topic_name)
+        if topic is not None and self.may_be_replaced(topic.partitions[shard.index]):
+            raise CoordinatorNotAvailable("the coordinator is cut off from the other brokers")
+        return shard
+
     def active_shard(self, index: int) -> Shard:
         """Return the shard of a partition, if this broker serves it.
 
@@ -248,7 +261,7 @@ class CoordinatorRuntime:
         """
         if "\x00" in key:
             raise InvalidRequest(f"the name {key!r} must not contain a NUL character")
-        shard = self.shard_of(key)
+        shard = self.serving_shard_of(key)
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         request = Request(
             key,

@@ -207,8 +207,12 @@ class BrokerLifecycle:
 
     def may_be_fenced(self) -> bool:
         """Whether the controller may have given this broker's partitions to others."""
+        return self.is_fenced or self._confirmed_ms is None or self.is_out_of_contact()
+
+    def is_out_of_contact(self) -> bool:
+        """Whether this broker had a session, and the controller has been silent for the session timeout since."""
         silence_ms = self.silence_ms
-        return self.is_fenced or silence_ms is None or silence_ms >= self._session_timeout_ms
+        return silence_ms is not None and silence_ms >= self._session_timeout_ms
 
     def report_log_directory_failure(self) -> None:
         """Tell the controller that this broker can hold nothing any more."""

@@ -1,13 +1,14 @@
-"""What a leader that has lost contact with the controller tells the readers that wait for records.
+"""What a leader that has lost contact with the controller tells the clients that wait for it.
 
-It may have been replaced without knowing it. Writers notice that, because nothing is committed, but to a reader it
-looks like an idle partition. Every client looks up the leader again after `NotLeaderOrFollower`.
+It may have been replaced without knowing it. A reader would see an idle partition, and a writer would wait for its
+timeout. Both get errors after which every client looks up the leader again.
 """
 
 from __future__ import annotations
 
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.model.errors import NotLeaderOrFollower
+from logcluster.model.errors import Disconnected, NotLeaderOrFollower
+from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
 
 
@@ -25,3 +26,12 @@ def refuse_idle_reader(leadership: Leadership) -> None:
             topic=leadership.replica.topic,
             partition=leadership.replica.index,
         )
+
+
+def fail_waiting_writers(leadership: Leadership) -> None:
+    """End the waits for commits in a partition that may have another leader. Their outcome is unknown.
+
+    Coordinators keep waiting, because they cannot write anywhere else.
+    """
+    if not is_internal(leadership.replica.topic):
+        leadership.waiters.fail_all(Disconnected("the leader was cut off before the record was committed"))

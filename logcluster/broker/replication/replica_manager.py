@@ -242,6 +242,10 @@ class ReplicaManager:
         """See `HostedPartitions.partition_by_id`."""
         return self.hosted.partition_by_id(topic_id, index)
 
+    def awaited_leaderships(self) -> list[Leadership]:
+        """See `ReplicaUpkeep.awaited_leaderships`."""
+        return self._upkeep.awaited_leaderships()
+
     def watch_retention(self, release: Callable[[Partition, int], int]) -> Callable[[Partition], None]:
         """Have retention ask before it deletes records; returns what makes it look at a partition again.
 

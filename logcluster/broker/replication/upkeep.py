@@ -104,6 +104,10 @@ class ReplicaUpkeep:
         """Somebody waits for a commit there."""
         self._waiting[leadership] = None
 
+    def awaited_leaderships(self) -> list[Leadership]:
+        """Those in which a writer may be waiting for a commit."""
+        return list(self._waiting)
+
     def note_activity(self) -> None:
         """Something was appended: the next two checkpoints are worth writing (the second one sees it committed)."""
         self._checkpoints_due = 2

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import lru_cache
 from struct import Struct, error as struct_error
 from typing import Final, NamedTuple
@@ -110,6 +110,7 @@ def encode_partitions(
     layout: int,
     without_leader: int = LeaderNotAvailable.code,
     is_external: bool = False,
+    leader_of: Callable[[PartitionRegistration], int | None] = lambda partition: partition.leader_id,
 ) -> bytes:
     """Partitions as a topic's answer has them.
 
@@ -118,13 +119,14 @@ def encode_partitions(
         layout: see `layout_of`.
         without_leader: the error of partitions that have none.
         is_external: `online` has only the brokers with an external address, and other leaders are not named.
+        leader_of: returns the leader to name.
     """
     extra = layout >= METADATA.flexible_from  # compact lengths are one more
     pieces: list[bytes] = []
     for partition in partitions:
         if partition is None:
             continue
-        leader_id, replicas, in_sync = partition.leader_id, partition.replicas, partition.in_sync_replicas
+        leader_id, replicas, in_sync = leader_of(partition), partition.replicas, partition.in_sync_replicas
         error = 0 if leader_id is not None else without_leader
         if is_external and leader_id is not None and leader_id not in online:
             leader_id, error = None, LISTENER_NOT_FOUND if layout >= WITH_LEADER_EPOCH else without_leader

@@ -80,7 +80,7 @@ class LocalShareMembers(Listener):
 
     def _require_coordinator(self, group: str) -> None:
         check_group_id(group)
-        if self._runtime.shard_of(group).state == "standby":
+        if self._runtime.serving_shard_of(group).state == "standby":
             raise NotCoordinator("this broker is not the coordinator of the group")
 
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:

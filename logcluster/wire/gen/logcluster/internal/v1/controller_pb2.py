@@ -18,7 +18,7 @@ from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_do
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2 as logcluster_dot_v1_dot_metadata__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'logcluster/internal/v1/controller.proto\x12\x16logcluster.internal.v1\x1a!logcluster/internal/v1/raft.proto\x1a$logcluster/internal/v1/records.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1clogcluster/v1/metadata.proto\"\"\n\x0cProbeRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\"\xe7\x01\n\rProbeResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x03 \x01(\x0c\x12\x14\n\x0c\x64irectory_id\x18\x04 \x01(\x0c\x12\x1a\n\rcontroller_id\x18\x05 \x01(\x05H\x00\x88\x01\x01\x12\x0c\n\x04term\x18\x06 \x01(\x03\x12\x30\n\x06voters\x18\x07 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet\x12\x15\n\ris_controller\x18\x08 \x01(\x08\x42\x10\n\x0e_controller_id\"\xdf\x02\n\x15RegisterBrokerRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x11\n\tbroker_id\x18\x02 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x03 \x01(\x0c\x12\x14\n\x0c\x64irectory_id\x18\x04 \x01(\x0c\x12\x0c\n\x04host\x18\x05 \x01(\t\x12\x11\n\tgrpc_port\x18\x06 \x01(\x05\x12\x11\n\tlane_port\x18\x07 \x01(\x05\x12\x11\n\thttp_port\x18\x08 \x01(\x05\x12\x0c\n\x04rack\x18\t \x01(\t\x12\"\n\x15previous_broker_epoch\x18\n \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x0b \x01(\x05\x12\x12\n\nkafka_port\x18\x0c \x01(\x05\x12\x1e\n\x16\x64\x65mands_proof_of_nodes\x18\r \x01(\x08\x12\x0f\n\x07gateway\x18\x0e \x01(\x08\x42\x18\n\x16_previous_broker_epoch\"?\n\x16RegisterBrokerResponse\x12\x14\n\x0c\x62roker_epoch\x18\x01 \x01(\x03\x12\x0f\n\x07gateway\x18\x02 \x01(\x08\"\xd9\x01\n\x1a\x43reateInternalTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\x05\x12\x1a\n\x12replication_factor\x18\x03 \x01(\x05\x12N\n\x06\x63onfig\x18\x04 \x03(\x0b\x32>.logcluster.internal.v1.CreateInternalTopicRequest.ConfigEntry\x1a-\n\x0b\x43onfigEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x1d\n\x1b\x43reateInternalTopicResponse\"\xe7\x04\n\x14\x42rokerSessionRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x17\n\x0fmetadata_offset\x18\x03 \x01(\x03\x12\x15\n\rwant_shutdown\x18\x04 \x01(\x08\x12\x15\n\rmetadata_term\x18\x05 \x01(\x03\x12\x1c\n\x14log_directory_failed\x18\x06 \x01(\x08\x12\x10\n\x08sequence\x18\x07 \x01(\x03\x12>\n\x0f\x66\x61iled_replicas\x18\x08 \x03(\x0b\x32%.logcluster.internal.v1.FailedReplica\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\t \x01(\x05\x12\x11\n\tdisk_full\x18\n \x01(\x08\x12\x1c\n\x14takes_snapshot_parts\x18\x0b \x01(\x08\x12\x37\n\x0bstorage_use\x18\x0c \x03(\x0b\x32\".logcluster.internal.v1.StorageUse\x12\x37\n\x0bwaiting_use\x18\x0f \x03(\x0b\x32\".logcluster.internal.v1.StorageUse\x12\x1e\n\x16\x64\x65mands_proof_of_nodes\x18\r \x01(\x08\x12\x0f\n\x07machine\x18\x0e \x01(\t\x12\x30\n\x08\x65xternal\x18\x10 \x01(\x0b\x32\x1e.logcluster.v1.ExternalAddress\x12\x1a\n\x12lacks_object_store\x18\x11 \x01(\x08\x12\x32\n\ttorn_logs\x18\x12 \x03(\x0b\x32\x1f.logcluster.internal.v1.TornLog\"B\n\x07TornLog\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nend_offset\x18\x03 \x01(\x03\"6\n\nStorageUse\x12\x14\n\x0ctopic_prefix\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x03\"J\n\rFailedReplica\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\"\xc0\x02\n\x15\x42rokerSessionResponse\x12\x36\n\x07\x65ntries\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.MetadataEntry\x12\x42\n\x08snapshot\x18\x02 \x01(\x0b\x32\x30.logcluster.internal.v1.MetadataSnapshotTransfer\x12\x11\n\tis_fenced\x18\x03 \x01(\x08\x12\x15\n\rmay_shut_down\x18\x04 \x01(\x08\x12\x0c\n\x04term\x18\x05 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x06 \x01(\x03\x12\x10\n\x08sequence\x18\x07 \x01(\x03\x12\x14\n\x0c\x66ull_brokers\x18\x08 \x03(\x05\x12\x1a\n\x12\x65xhausted_prefixes\x18\t \x03(\t\x12\x19\n\x11reserved_prefixes\x18\n \x03(\t\"=\n\rMetadataEntry\x12\r\n\x05index\x18\x01 \x01(\x03\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x0f\n\x07payload\x18\x03 \x01(\x0c\"\x93\x01\n\x18MetadataSnapshotTransfer\x12\r\n\x05index\x18\x01 \x01(\x03\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12:\n\x08snapshot\x18\x03 \x01(\x0b\x32(.logcluster.internal.v1.MetadataSnapshot\x12\x0c\n\x04part\x18\x04 \x01(\x05\x12\x10\n\x08has_more\x18\x05 \x01(\x08\"}\n\x16\x41lterPartitionsRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12:\n\npartitions\x18\x03 \x03(\x0b\x32&.logcluster.internal.v1.AlterPartition\"\xb9\x01\n\x0e\x41lterPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\x04 \x01(\x05\x12?\n\x14new_in_sync_replicas\x18\x05 \x03(\x0b\x32!.logcluster.internal.v1.IsrMember\x12\x12\n\nrecovering\x18\x06 \x01(\x08\"4\n\tIsrMember\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"[\n\x17\x41lterPartitionsResponse\x12@\n\npartitions\x18\x01 \x03(\x0b\x32,.logcluster.internal.v1.AlterPartitionResult\"\xd6\x01\n\x14\x41lterPartitionResult\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12)\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x11\n\tleader_id\x18\x04 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x05 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\x06 \x01(\x05\x12\x18\n\x10in_sync_replicas\x18\x07 \x03(\x05\x12\x12\n\nrecovering\x18\x08 \x01(\x08\"|\n\x16\x43ommitRemoteLogRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x39\n\x08proposal\x18\x03 \x01(\x0b\x32\'.logcluster.internal.v1.RemoteLogRecord\"P\n\x17\x43ommitRemoteLogResponse\x12\x35\n\nremote_log\x18\x01 \x01(\x0b\x32!.logcluster.internal.v1.RemoteLog\"E\n\x1a\x41llocateProducerIdsRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"G\n\x1b\x41llocateProducerIdsResponse\x12\x19\n\x11\x66irst_producer_id\x18\x01 \x01(\x03\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\x32\xde\x05\n\x11\x43ontrollerService\x12o\n\x0eRegisterBroker\x12-.logcluster.internal.v1.RegisterBrokerRequest\x1a..logcluster.internal.v1.RegisterBrokerResponse\x12p\n\rBrokerSession\x12,.logcluster.internal.v1.BrokerSessionRequest\x1a-.logcluster.internal.v1.BrokerSessionResponse(\x01\x30\x01\x12r\n\x0f\x41lterPartitions\x12..logcluster.internal.v1.AlterPartitionsRequest\x1a/.logcluster.internal.v1.AlterPartitionsResponse\x12r\n\x0f\x43ommitRemoteLog\x12..logcluster.internal.v1.CommitRemoteLogRequest\x1a/.logcluster.internal.v1.CommitRemoteLogResponse\x12~\n\x13\x41llocateProducerIds\x12\x32.logcluster.internal.v1.AllocateProducerIdsRequest\x1a\x33.logcluster.internal.v1.AllocateProducerIdsResponse\x12~\n\x13\x43reateInternalTopic\x12\x32.logcluster.internal.v1.CreateInternalTopicRequest\x1a\x33.logcluster.internal.v1.CreateInternalTopicResponse2c\n\x0bNodeService\x12T\n\x05Probe\x12$.logcluster.internal.v1.ProbeRequest\x1a%.logcluster.internal.v1.ProbeResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'logcluster/internal/v1/controller.proto\x12\x16logcluster.internal.v1\x1a!logcluster/internal/v1/raft.proto\x1a$logcluster/internal/v1/records.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1clogcluster/v1/metadata.proto\"\"\n\x0cProbeRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\"\xff\x01\n\rProbeResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x03 \x01(\x0c\x12\x14\n\x0c\x64irectory_id\x18\x04 \x01(\x0c\x12\x1a\n\rcontroller_id\x18\x05 \x01(\x05H\x00\x88\x01\x01\x12\x0c\n\x04term\x18\x06 \x01(\x03\x12\x30\n\x06voters\x18\x07 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet\x12\x15\n\ris_controller\x18\x08 \x01(\x08\x12\x16\n\x0ehas_controller\x18\t \x01(\x08\x42\x10\n\x0e_controller_id\"\xdf\x02\n\x15RegisterBrokerRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x11\n\tbroker_id\x18\x02 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x03 \x01(\x0c\x12\x14\n\x0c\x64irectory_id\x18\x04 \x01(\x0c\x12\x0c\n\x04host\x18\x05 \x01(\t\x12\x11\n\tgrpc_port\x18\x06 \x01(\x05\x12\x11\n\tlane_port\x18\x07 \x01(\x05\x12\x11\n\thttp_port\x18\x08 \x01(\x05\x12\x0c\n\x04rack\x18\t \x01(\t\x12\"\n\x15previous_broker_epoch\x18\n \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x0b \x01(\x05\x12\x12\n\nkafka_port\x18\x0c \x01(\x05\x12\x1e\n\x16\x64\x65mands_proof_of_nodes\x18\r \x01(\x08\x12\x0f\n\x07gateway\x18\x0e \x01(\x08\x42\x18\n\x16_previous_broker_epoch\"?\n\x16RegisterBrokerResponse\x12\x14\n\x0c\x62roker_epoch\x18\x01 \x01(\x03\x12\x0f\n\x07gateway\x18\x02 \x01(\x08\"\xd9\x01\n\x1a\x43reateInternalTopicRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\x05\x12\x1a\n\x12replication_factor\x18\x03 \x01(\x05\x12N\n\x06\x63onfig\x18\x04 \x03(\x0b\x32>.logcluster.internal.v1.CreateInternalTopicRequest.ConfigEntry\x1a-\n\x0b\x43onfigEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x1d\n\x1b\x43reateInternalTopicResponse\"\xe7\x04\n\x14\x42rokerSessionRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x17\n\x0fmetadata_offset\x18\x03 \x01(\x03\x12\x15\n\rwant_shutdown\x18\x04 \x01(\x08\x12\x15\n\rmetadata_term\x18\x05 \x01(\x03\x12\x1c\n\x14log_directory_failed\x18\x06 \x01(\x08\x12\x10\n\x08sequence\x18\x07 \x01(\x03\x12>\n\x0f\x66\x61iled_replicas\x18\x08 \x03(\x0b\x32%.logcluster.internal.v1.FailedReplica\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\t \x01(\x05\x12\x11\n\tdisk_full\x18\n \x01(\x08\x12\x1c\n\x14takes_snapshot_parts\x18\x0b \x01(\x08\x12\x37\n\x0bstorage_use\x18\x0c \x03(\x0b\x32\".logcluster.internal.v1.StorageUse\x12\x37\n\x0bwaiting_use\x18\x0f \x03(\x0b\x32\".logcluster.internal.v1.StorageUse\x12\x1e\n\x16\x64\x65mands_proof_of_nodes\x18\r \x01(\x08\x12\x0f\n\x07machine\x18\x0e \x01(\t\x12\x30\n\x08\x65xternal\x18\x10 \x01(\x0b\x32\x1e.logcluster.v1.ExternalAddress\x12\x1a\n\x12lacks_object_store\x18\x11 \x01(\x08\x12\x32\n\ttorn_logs\x18\x12 \x03(\x0b\x32\x1f.logcluster.internal.v1.TornLog\"B\n\x07TornLog\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x12\n\nend_offset\x18\x03 \x01(\x03\"6\n\nStorageUse\x12\x14\n\x0ctopic_prefix\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x03\"J\n\rFailedReplica\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\"\xc0\x02\n\x15\x42rokerSessionResponse\x12\x36\n\x07\x65ntries\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.MetadataEntry\x12\x42\n\x08snapshot\x18\x02 \x01(\x0b\x32\x30.logcluster.internal.v1.MetadataSnapshotTransfer\x12\x11\n\tis_fenced\x18\x03 \x01(\x08\x12\x15\n\rmay_shut_down\x18\x04 \x01(\x08\x12\x0c\n\x04term\x18\x05 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x06 \x01(\x03\x12\x10\n\x08sequence\x18\x07 \x01(\x03\x12\x14\n\x0c\x66ull_brokers\x18\x08 \x03(\x05\x12\x1a\n\x12\x65xhausted_prefixes\x18\t \x03(\t\x12\x19\n\x11reserved_prefixes\x18\n \x03(\t\"=\n\rMetadataEntry\x12\r\n\x05index\x18\x01 \x01(\x03\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x0f\n\x07payload\x18\x03 \x01(\x0c\"\x93\x01\n\x18MetadataSnapshotTransfer\x12\r\n\x05index\x18\x01 \x01(\x03\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12:\n\x08snapshot\x18\x03 \x01(\x0b\x32(.logcluster.internal.v1.MetadataSnapshot\x12\x0c\n\x04part\x18\x04 \x01(\x05\x12\x10\n\x08has_more\x18\x05 \x01(\x08\"}\n\x16\x41lterPartitionsRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12:\n\npartitions\x18\x03 \x03(\x0b\x32&.logcluster.internal.v1.AlterPartition\"\xb9\x01\n\x0e\x41lterPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\x04 \x01(\x05\x12?\n\x14new_in_sync_replicas\x18\x05 \x03(\x0b\x32!.logcluster.internal.v1.IsrMember\x12\x12\n\nrecovering\x18\x06 \x01(\x08\"4\n\tIsrMember\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"[\n\x17\x41lterPartitionsResponse\x12@\n\npartitions\x18\x01 \x03(\x0b\x32,.logcluster.internal.v1.AlterPartitionResult\"\xd6\x01\n\x14\x41lterPartitionResult\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12)\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x11\n\tleader_id\x18\x04 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x05 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\x06 \x01(\x05\x12\x18\n\x10in_sync_replicas\x18\x07 \x03(\x05\x12\x12\n\nrecovering\x18\x08 \x01(\x08\"|\n\x16\x43ommitRemoteLogRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x39\n\x08proposal\x18\x03 \x01(\x0b\x32\'.logcluster.internal.v1.RemoteLogRecord\"P\n\x17\x43ommitRemoteLogResponse\x12\x35\n\nremote_log\x18\x01 \x01(\x0b\x32!.logcluster.internal.v1.RemoteLog\"E\n\x1a\x41llocateProducerIdsRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\"G\n\x1b\x41llocateProducerIdsResponse\x12\x19\n\x11\x66irst_producer_id\x18\x01 \x01(\x03\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\x32\xde\x05\n\x11\x43ontrollerService\x12o\n\x0eRegisterBroker\x12-.logcluster.internal.v1.RegisterBrokerRequest\x1a..logcluster.internal.v1.RegisterBrokerResponse\x12p\n\rBrokerSession\x12,.logcluster.internal.v1.BrokerSessionRequest\x1a-.logcluster.internal.v1.BrokerSessionResponse(\x01\x30\x01\x12r\n\x0f\x41lterPartitions\x12..logcluster.internal.v1.AlterPartitionsRequest\x1a/.logcluster.internal.v1.AlterPartitionsResponse\x12r\n\x0f\x43ommitRemoteLog\x12..logcluster.internal.v1.CommitRemoteLogRequest\x1a/.logcluster.internal.v1.CommitRemoteLogResponse\x12~\n\x13\x41llocateProducerIds\x12\x32.logcluster.internal.v1.AllocateProducerIdsRequest\x1a\x33.logcluster.internal.v1.AllocateProducerIdsResponse\x12~\n\x13\x43reateInternalTopic\x12\x32.logcluster.internal.v1.CreateInternalTopicRequest\x1a\x33.logcluster.internal.v1.CreateInternalTopicResponse2c\n\x0bNodeService\x12T\n\x05Probe\x12$.logcluster.internal.v1.ProbeRequest\x1a%.logcluster.internal.v1.ProbeResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -30,51 +30,51 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PROBEREQUEST']._serialized_start=198
   _globals['_PROBEREQUEST']._serialized_end=232
   _globals['_PROBERESPONSE']._serialized_start=235
-  _globals['_PROBERESPONSE']._serialized_end=466
-  _globals['_REGISTERBROKERREQUEST']._serialized_start=469
-  _globals['_REGISTERBROKERREQUEST']._serialized_end=820
-  _globals['_REGISTERBROKERRESPONSE']._serialized_start=822
-  _globals['_REGISTERBROKERRESPONSE']._serialized_end=885
-  _globals['_CREATEINTERNALTOPICREQUEST']._serialized_start=888
-  _globals['_CREATEINTERNALTOPICREQUEST']._serialized_end=1105
-  _globals['_CREATEINTERNALTOPICREQUEST_CONFIGENTRY']._serialized_start=1060
-  _globals['_CREATEINTERNALTOPICREQUEST_CONFIGENTRY']._serialized_end=1105
-  _globals['_CREATEINTERNALTOPICRESPONSE']._serialized_start=1107
-  _globals['_CREATEINTERNALTOPICRESPONSE']._serialized_end=1136
-  _globals['_BROKERSESSIONREQUEST']._serialized_start=1139
-  _globals['_BROKERSESSIONREQUEST']._serialized_end=1754
-  _globals['_TORNLOG']._serialized_start=1756
-  _globals['_TORNLOG']._serialized_end=1822
-  _globals['_STORAGEUSE']._serialized_start=1824
-  _globals['_STORAGEUSE']._serialized_end=1878
-  _globals['_FAILEDREPLICA']._serialized_start=1880
-  _globals['_FAILEDREPLICA']._serialized_end=1954
-  _globals['_BROKERSESSIONRESPONSE']._serialized_start=1957
-  _globals['_BROKERSESSIONRESPONSE']._serialized_end=2277
-  _globals['_METADATAENTRY']._serialized_start=2279
-  _globals['_METADATAENTRY']._serialized_end=2340
-  _globals['_METADATASNAPSHOTTRANSFER']._serialized_start=2343
-  _globals['_METADATASNAPSHOTTRANSFER']._serialized_end=2490
-  _globals['_ALTERPARTITIONSREQUEST']._serialized_start=2492
-  _globals['_ALTERPARTITIONSREQUEST']._serialized_end=2617
-  _globals['_ALTERPARTITION']._serialized_start=2620
-  _globals['_ALTERPARTITION']._serialized_end=2805
-  _globals['_ISRMEMBER']._serialized_start=2807
-  _globals['_ISRMEMBER']._serialized_end=2859
-  _globals['_ALTERPARTITIONSRESPONSE']._serialized_start=2861
-  _globals['_ALTERPARTITIONSRESPONSE']._serialized_end=2952
-  _globals['_ALTERPARTITIONRESULT']._serialized_start=2955
-  _globals['_ALTERPARTITIONRESULT']._serialized_end=3169
-  _globals['_COMMITREMOTELOGREQUEST']._serialized_start=3171
-  _globals['_COMMITREMOTELOGREQUEST']._serialized_end=3295
-  _globals['_COMMITREMOTELOGRESPONSE']._serialized_start=3297
-  _globals['_COMMITREMOTELOGRESPONSE']._serialized_end=3377
-  _globals['_ALLOCATEPRODUCERIDSREQUEST']._serialized_start=3379
-  _globals['_ALLOCATEPRODUCERIDSREQUEST']._serialized_end=3448
-  _globals['_ALLOCATEPRODUCERIDSRESPONSE']._serialized_start=3450
-  _globals['_ALLOCATEPRODUCERIDSRESPONSE']._serialized_end=3521
-  _globals['_CONTROLLERSERVICE']._serialized_start=3524
-  _globals['_CONTROLLERSERVICE']._serialized_end=4258
-  _globals['_NODESERVICE']._serialized_start=4260
-  _globals['_NODESERVICE']._serialized_end=4359
+  _globals['_PROBERESPONSE']._serialized_end=490
+  _globals['_REGISTERBROKERREQUEST']._serialized_start=493
+  _globals['_REGISTERBROKERREQUEST']._serialized_end=844
+  _globals['_REGISTERBROKERRESPONSE']._serialized_start=846
+  _globals['_REGISTERBROKERRESPONSE']._serialized_end=909
+  _globals['_CREATEINTERNALTOPICREQUEST']._serialized_start=912
+  _globals['_CREATEINTERNALTOPICREQUEST']._serialized_end=1129
+  _globals['_CREATEINTERNALTOPICREQUEST_CONFIGENTRY']._serialized_start=1084
+  _globals['_CREATEINTERNALTOPICREQUEST_CONFIGENTRY']._serialized_end=1129
+  _globals['_CREATEINTERNALTOPICRESPONSE']._serialized_start=1131
+  _globals['_CREATEINTERNALTOPICRESPONSE']._serialized_end=1160
+  _globals['_BROKERSESSIONREQUEST']._serialized_start=1163
+  _globals['_BROKERSESSIONREQUEST']._serialized_end=1778
+  _globals['_TORNLOG']._serialized_start=1780
+  _globals['_TORNLOG']._serialized_end=1846
+  _globals['_STORAGEUSE']._serialized_start=1848
+  _globals['_STORAGEUSE']._serialized_end=1902
+  _globals['_FAILEDREPLICA']._serialized_start=1904
+  _globals['_FAILEDREPLICA']._serialized_end=1978
+  _globals['_BROKERSESSIONRESPONSE']._serialized_start=1981
+  _globals['_BROKERSESSIONRESPONSE']._serialized_end=2301
+  _globals['_METADATAENTRY']._serialized_start=2303
+  _globals['_METADATAENTRY']._serialized_end=2364
+  _globals['_METADATASNAPSHOTTRANSFER']._serialized_start=2367
+  _globals['_METADATASNAPSHOTTRANSFER']._serialized_end=2514
+  _globals['_ALTERPARTITIONSREQUEST']._serialized_start=2516
+  _globals['_ALTERPARTITIONSREQUEST']._serialized_end=2641
+  _globals['_ALTERPARTITION']._serialized_start=2644
+  _globals['_ALTERPARTITION']._serialized_end=2829
+  _globals['_ISRMEMBER']._serialized_start=2831
+  _globals['_ISRMEMBER']._serialized_end=2883
+  _globals['_ALTERPARTITIONSRESPONSE']._serialized_start=2885
+  _globals['_ALTERPARTITIONSRESPONSE']._serialized_end=2976
+  _globals['_ALTERPARTITIONRESULT']._serialized_start=2979
+  _globals['_ALTERPARTITIONRESULT']._serialized_end=3193
+  _globals['_COMMITREMOTELOGREQUEST']._serialized_start=3195
+  _globals['_COMMITREMOTELOGREQUEST']._serialized_end=3319
+  _globals['_COMMITREMOTELOGRESPONSE']._serialized_start=3321
+  _globals['_COMMITREMOTELOGRESPONSE']._serialized_end=3401
+  _globals['_ALLOCATEPRODUCERIDSREQUEST']._serialized_start=3403
+  _globals['_ALLOCATEPRODUCERIDSREQUEST']._serialized_end=3472
+  _globals['_ALLOCATEPRODUCERIDSRESPONSE']._serialized_start=3474
+  _globals['_ALLOCATEPRODUCERIDSRESPONSE']._serialized_end=3545
+  _globals['_CONTROLLERSERVICE']._serialized_start=3548
+  _globals['_CONTROLLERSERVICE']._serialized_end=4282
+  _globals['_NODESERVICE']._serialized_start=4284
+  _globals['_NODESERVICE']._serialized_end=4383
 # @@protoc_insertion_point(module_scope)

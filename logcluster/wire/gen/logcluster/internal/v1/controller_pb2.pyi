@@ -53,6 +53,7 @@ class ProbeResponse(_message.Message):
     TERM_FIELD_NUMBER: _builtins.int
     VOTERS_FIELD_NUMBER: _builtins.int
     IS_CONTROLLER_FIELD_NUMBER: _builtins.int
+    HAS_CONTROLLER_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     incarnation_id: _builtins.bytes
@@ -61,6 +62,8 @@ class ProbeResponse(_message.Message):
     term: _builtins.int
     is_controller: _builtins.bool
     """True if the node has the controller role."""
+    has_controller: _builtins.bool
+    """True if the node is a broker whose heartbeats the controller answers."""
     @_builtins.property
     def voters(self) -> _raft_pb2.VoterSet:
         """The voters and their addresses. Set only by nodes with the controller role."""
@@ -76,10 +79,11 @@ class ProbeResponse(_message.Message):
         term: _builtins.int = ...,
         voters: _raft_pb2.VoterSet | None = ...,
         is_controller: _builtins.bool = ...,
+        has_controller: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "controller_id", b"controller_id", "voters", b"voters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "term", b"term", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "term", b"term", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
