@@ -17,6 +17,7 @@ from logcluster.client.admin.cluster import Admin
 from logcluster.client.client import Client
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import LogClusterError
+from logcluster.model.moves import MoveOrigin
 from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.ledger import Ledger
@@ -116,7 +117,10 @@ def _applies(action: str, partition: PartitionRegistration) -> bool:
 
 
 class UnthrottlingActor(Actor):
-    """Removes the throttles of all moves until it is stopped. A delayed request may still start a move."""
+    """Removes the throttles of all moves, and resumes a decommission that a canceled move has paused.
+
+    It continues until it is stopped, because a delayed request may still start or cancel a move.
+    """
 
     async def work(self, client: Client, process: Process) -> None:
         view = ClusterView(self.world)
@@ -126,4 +130,8 @@ class UnthrottlingActor(Actor):
             if any(move is not None and move.throttle_bytes_per_second for move in moves):
                 with suppress(LogClusterError):
                     await client.admin.throttle_moves(0)
+            if MoveOrigin.DECOMMISSION in (intents := view.image().balance).paused:
+                for broker_id in intents.leaving:
+                    with suppress(LogClusterError):
+                        await client.admin.decommission_broker(broker_id, throttle_bytes_per_second=0)
             await self.rest(process, 200)
