@@ -106,7 +106,7 @@ class KafkaBrokers:
         """As `likely_leader`, for a coordinator that the metadata places on this broker. Any rival knows better."""
         if self._isolation is None or broker_id != self.broker_id or not self._isolation.is_isolated():
             return broker_id
-        return next((rival for rival in sorted(self._isolation.rivals) if self.find(rival)), broker_id)
+        return next((rival for rival in self._isolation.rivals if self.find(rival)), broker_id)
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """The name of a topic; None: none has this id, or this broker does not know yet."""

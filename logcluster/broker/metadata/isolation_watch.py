@@ -54,7 +54,7 @@ class IsolationWatch:
         self._prober = prober
         self._clock = clock
         self._suspects: frozenset[int] = frozenset()
-        self._rivals: frozenset[int] = frozenset()
+        self._rivals: tuple[int, ...] = ()
         self._outvoted_since_ms: int | None = None
         self._is_isolated = False
 
@@ -66,9 +66,9 @@ class IsolationWatch:
         await self._scope.close()
 
     @property
-    def rivals(self) -> frozenset[int]:
-        """The brokers that may have taken over: in two rounds, they were silent or had contact with a controller."""
-        return self._rivals if self._rivals and self._is_out_of_contact() else frozenset()
+    def rivals(self) -> tuple[int, ...]:
+        """The brokers that may have taken over, in two rounds: those with a controller, then the silent ones."""
+        return self._rivals if self._rivals and self._is_out_of_contact() else ()
 
     def is_isolated(self) -> bool:
         """Whether, for several seconds, another broker has had a controller, or most others have been silent."""
@@ -79,7 +79,7 @@ class IsolationWatch:
         if partition.leader_id != self._broker_id or not (rivals := self.rivals):
             return None
         electable = (*partition.in_sync_replicas, *partition.eligible_leader_replicas)
-        return next((broker_id for broker_id in electable if broker_id in rivals), None)
+        return next((broker_id for broker_id in rivals if broker_id in electable), None)
 
     async def _run(self) -> None:
         while True:
@@ -104,9 +104,11 @@ class IsolationWatch:
         running = {broker_id: outcome for broker_id, outcome in outcomes.items() if not outcome.is_refused}
         silent = {broker_id for broker_id, outcome in running.items() if outcome.incarnation_id is None}
         connected = {broker_id for broker_id, outcome in running.items() if outcome.has_controller}
-        suspects = frozenset(silent | connected)
-        self._rivals, self._suspects = suspects & self._suspects, suspects
-        self._note_outvoted(bool(connected) or 2 * len(silent) > len(running))
+        # If most brokers respond and none has a controller, it is the controller that is missing.
+        is_outvoted = bool(connected) or 2 * len(silent) > len(running)
+        suspects = [*sorted(connected), *sorted(silent)] if is_outvoted else []
+        self._rivals, self._suspects = tuple(one for one in suspects if one in self._suspects), frozenset(suspects)
+        self._note_outvoted(is_outvoted)
         if self._rivals:
             probe("broker.isolation.rivals_found")
             self._on_rivals()
@@ -119,5 +121,5 @@ class IsolationWatch:
             self._outvoted_since_ms = now_ms
         is_isolated = self._outvoted_since_ms is not None and now_ms - self._outvoted_since_ms >= ISOLATED_AFTER_MS
         if is_isolated and not self._is_isolated:
-            log.warning("broker_isolated", rivals=sorted(self._rivals))
+            log.warning("broker_isolated", rivals=list(self._rivals))
         self._is_isolated = is_isolated

@@ -164,3 +164,16 @@ def test_the_survivor_of_a_majority_that_is_down_keeps_its_clients_and_its_produ
 
     run(script)
     assert caplog.text.count("cannot write to t-0 for 10 s, retrying") == 1
+
+
+def test_brokers_keep_their_clients_while_a_controller_that_hangs_is_replaced():
+    async def script(cluster, client):
+        controller_id = (await client.admin.describe_cluster()).controller_id
+        cluster.nodes[controller_id].pause()
+        others = [watch_of(cluster, broker_id) for broker_id in cluster.nodes.keys() - {controller_id}]
+        for _ in range(200):
+            await asyncio.sleep(0.1)
+            assert not any(watch.rivals for watch in others)
+        cluster.nodes[controller_id].resume()
+
+    run(script, settings={"quorum.election_timeout_ms": 4_000})
