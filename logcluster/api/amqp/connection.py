@@ -79,6 +79,9 @@ class AmqpConnection(LaneProtocol):
         if not self._listener.ports.admit(self):
             self.abort()
             return
+        if self._node.is_isolated():  # before the handshake, which a client would take for a healthy broker
+            self._hang_up(ISOLATED)
+            return
         try:
             self._listener.logins.check(None, self._certificate)
             wait_ms = self._node.quotas.connected(self._peer.address)

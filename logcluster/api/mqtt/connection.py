@@ -91,6 +91,10 @@ class MqttConnection(LaneProtocol):
         if not self._listener.ports.admit(self):
             self.abort()
             return
+        if self._context.is_isolated():  # before CONNACK, which would reset the client's backoff
+            self.end(MqttError(Reason.SERVER_UNAVAILABLE, ISOLATED))
+            self.abort()
+            return
         try:
             wait_ms = self._context.quotas.connected(self._peer.address)
         except Overloaded as error:

@@ -119,21 +119,26 @@ def test_a_write_that_cannot_be_committed_fails_long_before_its_timeout():
 @pytest.mark.parametrize(("protocol", "greeting"), [("amqp", b"AMQP\x00\x00\x09\x01"), ("mqtt", MQTT_CONNECT)])
 def test_an_isolated_broker_closes_connections_until_it_is_back(protocol, greeting):
     async def script(cluster, client):
-        async def is_served(broker_id):
+        async def connect(broker_id):
             endpoint = getattr(cluster.nodes[broker_id], f"{protocol}_endpoint")
             socket = await cluster.world.driver.network.connect(Socket, endpoint, ssl_context=None)
             socket.transport.write(greeting)
-            await asyncio.sleep(4)
-            is_open = not socket.is_closed
-            socket.transport.close()
-            return is_open
+            await asyncio.sleep(0.2)
+            return socket
 
+        await connect(0)
+        await asyncio.sleep(5)  # the first MQTT session creates internal topics
+        on_isolated, on_healthy = await connect(1), await connect(2)
         cut(cluster, 1)
         await asyncio.sleep(9)
-        assert (await is_served(1), await is_served(2)) == (False, True)
+        assert (on_isolated.is_closed, on_healthy.is_closed) == (True, False)
+        refused = await connect(1)
+        assert refused.is_closed and not any(refused.space)
         cluster.world.heal_all()
         await asyncio.sleep(5)
-        assert await is_served(1)
+        accepted = await connect(1)
+        await asyncio.sleep(2)
+        assert any(accepted.space) and not accepted.is_closed
 
     run(script, **{f"serves_{protocol}": True})
 
