@@ -93,8 +93,9 @@ async def _elected_but_not_caught_up(stage: Stage) -> None:
     await stage.wait_until(lambda: _has_committed_topic(stage, leader, "orders"), "the topic is committed")
     stage.crash(leader)
     first.kill()
-    stage.slow_link(one, other, 150)
-    stage.slow_link(other, one, 150)
+    # A link carries one segment at a time, so a slower one could not keep up with votes and probes.
+    stage.slow_link(one, other, 90)
+    stage.slow_link(other, one, 90)
     await stage.wait_until(lambda: _has_controller(stage), "another controller is active")
 
     async def create_again(client: Client) -> None:
