@@ -71,7 +71,9 @@ class World:
         self.shard = SimpleNamespace(state="active")
         self.facts = GroupFacts({}, [])
         runtime: Any = SimpleNamespace(
-            shard_of=lambda _group: self.shard, shard_index=lambda group: len(group), listen=lambda _listener: None
+            serving_shard_of=lambda _group: self.shard,
+            shard_index=lambda group: len(group),
+            listen=lambda _listener: None,
         )
         self.members = LocalShareMembers(
             ShareGroups(session_timeout_ms=600_000, members_max=10),
@@ -121,7 +123,7 @@ async def test_what_may_pass_has_members_look_for_their_coordinator() -> None:
     def refuse(_group: str) -> Any:
         raise ShuttingDown
 
-    world.members._runtime.shard_of = refuse  # type: ignore[method-assign]
+    world.members._runtime.serving_shard_of = refuse  # type: ignore[method-assign]
     assert (await world.beat()).error_code == CoordinatorNotAvailable.code
 
 
