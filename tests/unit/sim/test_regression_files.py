@@ -22,6 +22,7 @@ SLOW = {
     "leaving-while-being-lost",
     "lost-and-given-back-during-a-read",
     "transaction-too-large-for-its-timeout",
+    "will-after-the-subscribers-left",
 }
 GOOD: dict[str, Any] = {
     "seed": 7,

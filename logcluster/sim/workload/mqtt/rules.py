@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import combinations, pairwise
 from typing import Final, TypeAlias
 
@@ -39,9 +39,11 @@ class Judge:
 
     Args:
         log: the number of each record's message, in the order of each partition.
+        owed: if set, only these messages must arrive. A will can be published after the subscribers have left.
     """
 
-    def __init__(self, book: Book, log: Iterable[int]) -> None:
+    def __init__(self, book: Book, log: Iterable[int], *, owed: Container[int] | None = None) -> None:
+        self._owed_numbers = owed
         self._book = book
         self._positions: defaultdict[int, list[int]] = defaultdict(list)
         self._stored: defaultdict[bytes, list[Message]] = defaultdict(list)
@@ -156,6 +158,8 @@ class Judge:
         for topic, stored in self._stored.items():
             if subscription.qos and _covers(subscription, topic):
                 for message in stored:
+                    if self._owed_numbers is not None and message.content.number not in self._owed_numbers:
+                        continue
                     if message.content.qos and message.content.payload and message.sent > subscription.granted:
                         yield message
 

@@ -77,7 +77,7 @@ class MqttWorkload:
     async def finish(self) -> None:
         """Judge the run when everything has arrived, and again when every session has ended."""
         await self._expect("mqtt-stuck", self._unfinished)
-        await self._judge()
+        stored = await self._judge()
         await self._expect("mqtt-not-taken-over", self._open_connections)
         await self._expect("mqtt-leak", lambda: leftovers.queued(self._world))
         if self._has_findings:
@@ -85,7 +85,7 @@ class MqttWorkload:
         self._shared.phase = "leaving"
         await self._expect("mqtt-stuck", lambda: [task.get_name() for task in self._tasks if not task.done()])
         await self._expect("mqtt-leak", lambda: leftovers.remaining(self._world))
-        await self._judge()
+        await self._judge(owed=stored)
 
     def _unfinished(self) -> list[str]:
         return [f"{device.name} {what}" for device in self._devices if (what := device.unfinished) is not None]
@@ -104,7 +104,9 @@ class MqttWorkload:
         for detail in problems() if self._world.now_ms >= deadline_ms else ():
             self._book.report(name, detail)
 
-    async def _judge(self) -> None:
+    async def _judge(self, *, owed: frozenset[int] | None = None) -> frozenset[int]:
+        """Report the violations, and return the numbers of the stored messages. See `Judge` for `owed`."""
+        log: list[int] = []
         process, pause_ms = self._world.process("client-mqtt-reader"), JUDGE_INTERVAL_MS
         deadline_ms = self._world.now_ms + TIMEOUT_MS
 
@@ -117,7 +119,8 @@ class MqttWorkload:
             pause_ms *= 2
             tick = self._book.tick()
             try:
-                found = list(Judge(self._book, await process.spawn(read(), name="read")).violations())
+                log = await process.spawn(read(), name="read")
+                found = list(Judge(self._book, log, owed=owed).violations())
             except LogClusterError as error:
                 found = [("mqtt-stuck", f"the log cannot be read: {error!r}")]
             # A delivery during the read may be of a record that the read has missed.
@@ -127,6 +130,7 @@ class MqttWorkload:
                 break
         for name, detail in found if self._world.now_ms >= deadline_ms else final:
             self._book.report(name, detail)
+        return frozenset(log)
 
 
 async def _read_topic(client: Client, topic: str) -> list[int]:
