@@ -44,8 +44,8 @@ _STATES = {
     metadata_pb2.BROKER_STATE_SHUTTING_DOWN: "shutting-down",
 }
 _TOPIC_POLL_MS = 50
-_IDLE_REFRESH_MS = 15_000
-"""Its own refresh counts as activity, so an idle client refreshes at twice this interval."""
+_IDLE_REFRESH_MS = 35_000
+"""Longer than the default interval of consumers, which then cause no additional refresh."""
 _FAILURE_DOUBLINGS_MAX = 3
 _LOST_LEADERS_MAX = 1_000
 """That a broker takes in one question; of more, the first need not wait for the last."""
@@ -223,10 +223,12 @@ class Metadata:
 
         Otherwise, an idle client would know no address once all the brokers that it started with are decommissioned.
         """
+        idle_ms = 0
         while True:
-            finished = self._finished
-            await self._clock.sleep_ms(_IDLE_REFRESH_MS)
-            if self._finished == finished:
+            await self._clock.sleep_ms(_IDLE_REFRESH_MS - idle_ms)
+            idle_ms = self._clock.monotonic_ms() - self._not_before_ms
+            if idle_ms >= _IDLE_REFRESH_MS:
+                idle_ms = 0
                 self.request_refresh()
 
     def _start(self) -> None:

@@ -9,6 +9,7 @@ from support.sim.relays import Relays
 
 from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.client.connections import Connections
+from logcluster.client.context import ClientOptions
 
 READERS = {
     "worker": lambda client: client.queue("jobs", group="g"),
@@ -108,3 +109,21 @@ def test_leaders_keep_serving_while_there_is_no_controller(replicas, is_refused,
 
 def test_a_consumer_finds_a_new_partition_with_its_next_refresh():
     assert delay_after(add_partition, "consumer", partition=1) < 30_000
+
+
+def test_an_idle_client_refreshes_its_brokers_unless_a_consumer_does():
+    async def main(cluster):
+        async def count_refreshes():
+            original = Connections.ask_metadata
+            with mock.patch.object(Connections, "ask_metadata", autospec=True, side_effect=original) as ask:
+                await asyncio.sleep(80)
+            return ask.call_count
+
+        async with cluster.world.connect(cluster.world.driver, options=ClientOptions(follows_brokers=True)) as client:
+            await client.admin.create_topic("jobs", partitions=1)
+            assert await count_refreshes() == 2
+            async with client.consumer("jobs"):
+                await asyncio.sleep(35)
+                assert await count_refreshes() == 2
+
+    Relays(brokers=1).run(main)
