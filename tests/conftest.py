@@ -13,7 +13,7 @@ import signal
 import pytest
 import typer.testing
 from hypothesis import HealthCheck, settings
-from second_try import FOLDERS, came_too_late, may_run_again
+from second_try import may_run_again
 
 from logcluster.client.profiles.resolver import PROFILE_VARIABLE
 from logcluster.client.profiles.settings import VARIABLES
@@ -21,6 +21,9 @@ from logcluster.client.profiles.store import FILE_VARIABLE
 from logcluster.runtime.process import lasting_objects
 
 pytest.register_assert_rewrite("support")
+
+_ERRORS = pytest.StashKey[list[BaseException]]()
+"""What the setup, the call and the teardown of a test's current try have raised."""
 
 settings.register_profile("shared-machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("shared-machine")
@@ -56,14 +59,36 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Say which tests may run again, and after which failures."""
     tries = config.getoption("reruns", None)
     for item in items if tries else ():
-        condition = may_run_again if any(folder in item.path.parents for folder in FOLDERS) else came_too_late
-        item.add_marker(pytest.mark.flaky(reruns=tries, condition=condition))
+        # The plugin asks about each phase alone, so a timeout in teardown would excuse an assertion in the call.
+        item.add_marker(pytest.mark.flaky(reruns=tries, condition=functools.partial(_only_timed_out, item)))
+
+
+def _only_timed_out(item: pytest.Item, _error: BaseException | None) -> bool:
+    return may_run_again(item.stash.get(_ERRORS, []))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_makereport")
+def pytest_runtest_makereport_errors(item: pytest.Item, call: pytest.CallInfo[None]):
+    """Collect the errors of a try before the plugin asks about any of them."""
+    if call.excinfo is not None:
+        item.stash.setdefault(_ERRORS, []).append(call.excinfo.value)
+    return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item):
+    """Release the errors, whose tracebacks keep everything alive that the test has made."""
+    try:
+        return (yield)
+    finally:
+        item.stash.get(_ERRORS, []).clear()
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Function) -> None:
     """Give a second try new module fixtures: a shared cluster still has the topics and groups of the first."""
     if getattr(item, "execution_count", 1) > 1:
+        item.stash[_ERRORS].clear()
         for definitions in item._fixtureinfo.name2fixturedefs.values():
             if definitions[-1].scope in ("module", "class"):
                 definitions[-1].finish(item._request)

@@ -1,56 +1,77 @@
-"""Which failed tests run once more: an unlucky moment of a shared machine must not hold back work.
+"""Which failed tests run once more: those that ended with a timeout of a stated type, and with nothing else.
 
-Tests of real servers and processes may, unless the failure can show lost, repeated or reordered records: an assertion
-that compares collections or their sizes, or that speaks of such things. All others only when something took too long.
-What passed only at the second try is named at the end (`scripts/test`).
+Only types and status codes decide, never the text of an error. A request, a program or a page that is late can be the
+fault of a busy machine. A condition that never comes true can be a lost record, so a test's own wait is not retried:
+neither a polling helper, which fails an assertion, nor `asyncio.timeout` and `asyncio.wait_for`.
 """
 
 from __future__ import annotations
 
-import linecache
-import re
+import asyncio
+import subprocess
+import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+import pytest
+
+from logcluster.model.errors import RequestTimedOut
+
 TESTS = Path(__file__).resolve().parent
-FOLDERS = (TESTS / "contract", TESTS / "integration", TESTS / "e2e")
-"""Tests of real servers and processes."""
-TOO_LATE = re.compile(r"time(d[ ]?)?out|deadline.exceeded", re.IGNORECASE)
-RECORDS = re.compile(
-    r"""
-    lost | \bloss | missing | \bgone\b | duplicat | repeat | twice | again | order | anomal | corrupt | damage
-    | offset | acked | acknowledg | invariant | \blag\b | \brecords?\b
-    | == \s* [\[({] | [\])}] \s* == | \b(len|list|sorted|set|sum|all|Counter)\( | \bat\ index\b | \bitems?\b
-    """,
-    re.VERBOSE | re.IGNORECASE,
+TIMEOUTS = (TimeoutError, subprocess.TimeoutExpired, RequestTimedOut)
+LIBRARY_TIMEOUTS = (
+    ("playwright.sync_api", "TimeoutError"),
+    ("playwright.async_api", "TimeoutError"),
+    ("httpx", "TimeoutException"),
+    ("botocore.exceptions", "ConnectTimeoutError"),
+    ("botocore.exceptions", "ReadTimeoutError"),
 )
+"""By module and name, so that tests which do not use a library need not import it."""
+FAILED_CHECKS = (AssertionError, pytest.fail.Exception)
 
 
-def may_run_again(error: BaseException | None) -> bool:
-    """Whether a test of real processes that ended with this error may have a second try."""
-    return error is not None and not any(RECORDS.search(text) for text in _assertions(error))
+def may_run_again(errors: Sequence[BaseException]) -> bool:
+    """Whether a test may have a second try, given the errors of its setup, its call and its teardown."""
+    return (
+        bool(errors)
+        and all(_is_timeout(error) for error in errors)
+        and not any(_is_hidden_failure(earlier) for earlier in _chain(errors))
+    )
 
 
-def came_too_late(error: BaseException | None) -> bool:
-    """Whether a test ended with this error because something took longer than the test waits."""
-    return error is not None and bool(TOO_LATE.search(f"{type(error).__name__}: {error}")) and may_run_again(error)
+def _is_timeout(error: BaseException) -> bool:
+    if isinstance(error, BaseExceptionGroup):
+        return all(_is_timeout(member) for member in error.exceptions)
+    if type(error) is TimeoutError and isinstance(error.__cause__, asyncio.CancelledError):
+        return False  # `asyncio.timeout` ended a wait, and nothing says for what
+    if (grpc := sys.modules.get("grpc")) and isinstance(error, grpc.RpcError):
+        return hasattr(error, "code") and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    of_libraries = [getattr(sys.modules[module], name) for module, name in LIBRARY_TIMEOUTS if module in sys.modules]
+    return isinstance(error, (*TIMEOUTS, *of_libraries))
 
 
-def _assertions(error: BaseException) -> Iterator[str]:
-    """Message and source line of every failed assertion in an error, its causes and its group."""
+def _is_hidden_failure(error: BaseException) -> bool:
+    """Whether the test had already failed with this error when a timeout, in clean-up for example, replaced it.
+
+    An error that logcluster or a library caught on the way to its timeout never reached the code of a test.
+    """
+    if isinstance(error, FAILED_CHECKS):
+        return True
+    files = (Path(frame.f_code.co_filename) for frame, _ in traceback.walk_tb(error.__traceback__))
+    return not _is_timeout(error) and any(TESTS in file.parents for file in files)
+
+
+def _chain(errors: Sequence[BaseException]) -> Iterator[BaseException]:
+    """The errors with their causes, their contexts (also suppressed ones) and the members of their groups."""
     seen: set[int] = set()
-    waiting: list[BaseException | None] = [error]
+    waiting: list[BaseException | None] = list(errors)
     while waiting:
-        current = waiting.pop()
-        if current is None or id(current) in seen:
+        error = waiting.pop()
+        if error is None or id(error) in seen:
             continue
-        seen.add(id(current))
-        waiting.extend((current.__cause__, current.__context__))
-        if isinstance(current, BaseExceptionGroup):
-            waiting.extend(current.exceptions)
-        if isinstance(current, AssertionError):
-            yield str(current)
-            for frame in traceback.extract_tb(current.__traceback__)[-1:]:
-                lines = range(frame.lineno or 0, (frame.end_lineno or frame.lineno or 0) + 1)
-                yield "".join(linecache.getline(frame.filename, number) for number in lines)
+        seen.add(id(error))
+        yield error
+        waiting += (error.__cause__, error.__context__)
+        if isinstance(error, BaseExceptionGroup):
+            waiting += error.exceptions

@@ -1,128 +1,162 @@
-"""A failed test of real processes runs once more, unless it may have shown lost, repeated or reordered records."""
+"""A failed test runs once more only after a timeout of a stated type, whatever its errors say."""
 
 from __future__ import annotations
 
+import asyncio
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import grpc
+import httpx
+import playwright.sync_api
 import pytest
-from second_try import came_too_late, may_run_again
+from second_try import may_run_again
+
+from logcluster.model.errors import Disconnected, RequestTimedOut
 
 TESTS = Path(__file__).resolve().parents[1]
 
 
-def error_of(body: str) -> BaseException:
+def grpc_error(code, details=""):
+    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details)
+
+
+def replaced(first, second):
+    """`second`, raised by clean-up while `first` was leaving a test."""
     try:
-        exec(compile(body, "planted", "exec"), {})
+        try:
+            raise first
+        finally:
+            raise second from None
     except BaseException as error:
         return error
-    raise AssertionError("nothing was raised")
 
 
 @pytest.mark.parametrize(
-    "body",
+    "error",
     [
-        "raise TimeoutError",
-        "raise ConnectionResetError('broker 1 closed the connection')",
-        "assert 7 == 0, 'error: no answer within 10 s'",
+        TimeoutError("2 records lost"),
+        subprocess.TimeoutExpired("logcluster", 1),
+        RequestTimedOut("offset 7 is missing"),
+        playwright.sync_api.TimeoutError("late"),
+        httpx.ReadTimeout("late"),
+        grpc_error(grpc.StatusCode.DEADLINE_EXCEEDED),
+        ExceptionGroup("tasks", [TimeoutError(), RequestTimedOut("late")]),
+        replaced(RequestTimedOut("late"), TimeoutError()),
     ],
+    ids=lambda error: type(error).__name__,
 )
-def test_what_only_came_too_late_may_run_again(body: str) -> None:
-    assert may_run_again(error_of(body))
+def test_a_timeout_of_a_stated_type_may_run_again(error):
+    assert may_run_again([error])
 
 
 @pytest.mark.parametrize(
-    "body",
+    "error",
     [
-        "assert False, 'assert [1, 2] == [1, 2, 3]'",
-        "assert 3 == 4, 'where 3 = len(records)'",
-        "assert False, 'lost=1 duplicated=0'",
-        "assert 12 == 11, 'committed offset'",
-        "raise ExceptionGroup('several', [AssertionError('anomalies: 1')])",
-        "try:\n    assert False, 'handled twice'\nfinally:\n    raise TimeoutError",
+        AssertionError("timed out"),
+        RuntimeError("status = StatusCode.DEADLINE_EXCEEDED"),
+        Disconnected("timeout"),
+        pytest.fail.Exception("Timeout (>180.0s) from pytest-timeout."),
+        grpc_error(grpc.StatusCode.UNAVAILABLE, "Deadline Exceeded"),
+        ExceptionGroup("tasks", [TimeoutError(), ExceptionGroup("inner", [AssertionError()])]),
+        ExceptionGroup("tasks", [TimeoutError(), KeyError()]),
     ],
+    ids=lambda error: type(error).__name__,
 )
-def test_what_may_be_a_lost_record_never_runs_again(body: str) -> None:
-    assert not may_run_again(error_of(body))
+def test_nothing_else_may_run_again(error):
+    assert not may_run_again([error])
 
 
 @pytest.mark.parametrize(
-    ("body", "is_late"),
-    [
-        ("raise TimeoutError", True),
-        ("raise RuntimeError('status = StatusCode.DEADLINE_EXCEEDED')", True),
-        ("import pytest\npytest.fail('Timeout (>180.0s) from pytest-timeout.')", True),
-        ("raise ConnectionResetError('broker 1 closed the connection')", False),
-        ("assert 7 == 0, 'error: no answer within 10 s'", False),
-        ("assert False, 'a timeout, and offset 7 is missing'", False),
-    ],
+    "first", [AssertionError(), pytest.fail.Exception(), KeyError(), ExceptionGroup("tasks", [AssertionError()])]
 )
-def test_without_processes_only_what_took_too_long_may_run_again(body: str, is_late: bool) -> None:
-    assert came_too_late(error_of(body)) is is_late
+def test_a_timeout_in_clean_up_does_not_hide_a_failure(first):
+    assert not may_run_again([replaced(first, TimeoutError())])
+
+
+def test_an_assertion_counts_wherever_it_failed():
+    error = RequestTimedOut("late")
+    error.__cause__ = AssertionError()
+
+    assert not may_run_again([error])
+
+
+async def test_a_wait_for_what_never_comes_may_not_run_again():
+    with pytest.raises(TimeoutError) as expired:
+        async with asyncio.timeout(0):
+            await asyncio.Event().wait()
+
+    assert not may_run_again([expired.value])
+    assert not may_run_again([replaced(expired.value, RequestTimedOut("the client did not close"))])
+
+
+async def test_what_a_library_caught_on_the_way_to_its_timeout_does_not_count():
+    library = {"asyncio": asyncio, "RequestTimedOut": RequestTimedOut}
+    source = """
+async def request():
+    try:
+        await asyncio.wait_for(asyncio.Event().wait(), 0.001)
+    except TimeoutError:
+        raise RequestTimedOut("no response") from None
+"""
+    exec(compile(source, "library", "exec"), library)
+    with pytest.raises(RequestTimedOut) as late:
+        await library["request"]()
+
+    assert may_run_again([late.value])
 
 
 PLANTED = """
-from pathlib import Path
 import pytest
-HERE = Path(__file__).parent
+
+failed = set()
+
+def fail_once(name, error):
+    if name not in failed:
+        failed.add(name)
+        raise error
 
 @pytest.fixture(scope="module")
 def topics(): return set()
 
-def fail_once(name, text):
-    first = HERE / name
-    if not first.exists():
-        first.touch()
-        raise AssertionError(text)
+@pytest.fixture
+def slow_to_stop(request):
+    yield
+    fail_once(f"stop {request.node.name}", TimeoutError())
 
 def test_late(topics):
-    if "late" in topics:
-        raise RuntimeError("the topic of the first try still exists")
+    assert "late" not in topics, "the topic of the first try still exists"
     topics.add("late")
-    fail_once("late", "no answer in time")
-def test_lost(): fail_once("lost-one", "2 records lost")
-def test_waited():
-    first = HERE / "waited"
-    if not first.exists():
-        first.touch()
-        raise TimeoutError
+    fail_once("late", TimeoutError())
+def test_late_teardown(slow_to_stop): pass
+def test_always_late(): raise TimeoutError
+def test_words(): fail_once("words", AssertionError("timed out"))
+def test_lost_before_late_teardown(slow_to_stop): fail_once("lost", AssertionError())
 """
 
 
-def test_the_second_try_counts_and_is_named(tmp_path: Path) -> None:
+def test_the_second_try_counts_and_is_named_in_every_folder(tmp_path):
     (tmp_path / "e2e").mkdir()
     for name in ("conftest.py", "second_try.py"):
-        (tmp_path / name).write_text((TESTS / name).read_text(encoding="utf-8"), encoding="utf-8")
-    (tmp_path / "e2e" / "test_planted.py").write_text(PLANTED, encoding="utf-8")
-    (tmp_path / "test_elsewhere.py").write_text(PLANTED.replace("HERE /", "HERE / 'e2e' / '..' /"), encoding="utf-8")
+        shutil.copy(TESTS / name, tmp_path)
+    modules = ("e2e/test_planted.py", "test_elsewhere.py")
+    for name in modules:
+        (tmp_path / name).write_text(PLANTED, encoding="utf-8")
 
+    options = ["-q", "-rf", "-p", "no:randomly", "-p", "no:xdist", "--reruns", "1", "--rootdir", "."]
     finished = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "pytest",
-            "-q",
-            "-p",
-            "no:randomly",
-            "-p",
-            "no:xdist",
-            "--reruns",
-            "1",
-            "--rootdir",
-            ".",
-        ],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        check=False,
+        [sys.executable, "-m", "pytest", *options], cwd=tmp_path, capture_output=True, text=True, check=False
     )
 
+    lines = finished.stdout.partition("FAILED AT THE FIRST TRY")[2].splitlines()
+    named = [line for line in lines if line.startswith(modules)]
+    failed = sorted(line.split()[1] for line in lines if line.startswith("FAILED"))
     assert finished.returncode == 1
-    assert "3 failed, 3 passed, 3 rerun" in finished.stdout, finished.stdout
-    named = finished.stdout.partition("FAILED AT THE FIRST TRY")[2].splitlines()
-    assert [line for line in named if "::" in line and not line.startswith("FAILED")] == [
-        "e2e/test_planted.py::test_late",
-        "e2e/test_planted.py::test_waited",
-        "test_elsewhere.py::test_waited",
+    assert named == [
+        f"{module}::test_{name}" for module in modules for name in ("always_late", "late", "late_teardown")
+    ], finished.stdout
+    assert failed == [
+        f"{module}::test_{name}" for module in modules for name in ("always_late", "lost_before_late_teardown", "words")
     ]
