@@ -97,15 +97,20 @@ def run_cli(
     environment.pop("LOGCLUSTER_BOOTSTRAP", None)
     if bootstrap is not None:
         environment["LOGCLUSTER_BOOTSTRAP"] = bootstrap
-    finished = subprocess.run(
-        [sys.executable, "-m", "logcluster", *arguments],
-        cwd=ROOT,
-        env=environment,
-        input=standard_input,
-        capture_output=True,
-        timeout=timeout_s,
-        check=False,
-    )
+    try:
+        finished = subprocess.run(
+            [sys.executable, "-m", "logcluster", *arguments],
+            cwd=ROOT,
+            env=environment,
+            input=standard_input,
+            capture_output=True,
+            timeout=timeout_s,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        # A consumer may be waiting for a lost record, which must not get the second try of a timeout.
+        assert "consume" not in arguments, f"the consumer did not finish, and printed {error.stdout!r}"
+        raise
     return subprocess.CompletedProcess(
         finished.args,
         finished.returncode,

@@ -27,7 +27,12 @@ class AmqpSocket:
 
     def frame(self) -> tuple[int, int, bytes]:
         while (frame := self._reader.next_frame()) is None:
-            if not (data := self.socket.recv(1 << 16)):
+            try:
+                data = self.socket.recv(1 << 16)
+            except TimeoutError as error:
+                # It may be a lost message, which must not get the second try of a timeout.
+                raise AssertionError("no frame arrived") from error
+            if not data:
                 raise EOFError
             self._reader.feed(data)
         return frame

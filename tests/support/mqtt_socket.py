@@ -30,7 +30,12 @@ class MqttSocket:
     def receive(self) -> Any:
         """Return the next packet, or raise `EOFError`."""
         while (bounds := locate(self._data, 0))[1] > len(self._data):
-            if not (data := self.socket.recv(1 << 16)):
+            try:
+                data = self.socket.recv(1 << 16)
+            except TimeoutError as error:
+                # It may be a lost message, which must not get the second try of a timeout.
+                raise AssertionError("no packet arrived") from error
+            if not data:
                 raise EOFError
             self._data += data
         data, self._data = self._data, self._data[bounds[1] :]

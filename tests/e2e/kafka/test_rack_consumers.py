@@ -63,7 +63,12 @@ def test_commands_read_from_the_rack(racked, client, topic, way):
     options = {"option": ["--rack", RACK], "java": ["--command-property", f"client.rack={RACK}"]}.get(way, [])
     environment = {**os.environ, "LOGCLUSTER_RACK": RACK if way == "variable" else ""}
     before = served_bytes(client)
-    done = subprocess.run([*consume, *options], env=environment, capture_output=True, timeout=PATIENCE_S, check=True)
+    try:
+        done = subprocess.run(
+            [*consume, *options], env=environment, capture_output=True, timeout=PATIENCE_S, check=True
+        )
+    except subprocess.TimeoutExpired:
+        pytest.fail("the record did not arrive")
     assert done.stdout.splitlines()[-1] == b"first"
     assert served_bytes(client) > before
 
