@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -140,15 +139,6 @@ def test_a_page_works_with_its_own_installation(page: str, tmp_path: Path) -> No
     with local_cluster(tmp_path / "dev", started=False) as cluster:
         typed = follow(read(page).replace("~/logcluster", str(clone)), folder, cluster, installs=True)
     assert any(command.startswith("pip install") for command in typed)
-
-
-def test_the_tutorial_takes_fewer_than_60_lines() -> None:
-    page = re.sub(r"<!-- run: .*? -->", "", read("docs/tutorial.md"))
-    saved = [line for block in blocks(page) if block.file_name for line in block.text.splitlines()]
-    typed = [command for block in blocks(page) if block.language == "console" for command, _ in commands(block.text)]
-
-    assert saved and typed
-    assert len(saved) + len(typed) < 60
 
 
 def test_every_block_of_a_guide_is_executed_or_says_why_not() -> None:

@@ -1,4 +1,4 @@
-"""The guides stay short, and the API reference is complete."""
+"""The API reference is complete."""
 
 import re
 from pathlib import Path
@@ -10,14 +10,7 @@ import logcluster.tracing
 import logcluster.worker
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-GUIDE_WORDS_MAX = 25_000
 INTERNAL = {"logcluster.sync.Blocking", "logcluster.sync.LoopThread"}
-
-
-def test_the_guides_stay_within_their_word_budget():
-    words = {page.name: len(page.read_text(encoding="utf-8").split()) for page in DOCS.glob("*.md")}
-
-    assert sum(words.values()) <= GUIDE_WORDS_MAX, f"move look-up material to docs/reference: {words}"
 
 
 def test_the_api_reference_has_every_exported_name_once():

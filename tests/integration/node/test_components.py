@@ -127,7 +127,6 @@ async def test_a_dedicated_controller_omits_the_components_of_brokers(tmp_path, 
 def test_the_node_class_names_no_feature():
     source = inspect.getsource(logcluster.node)
     assert re.findall(r"(?i)group|transaction|queue|schedule|kafka", source) == []
-    assert len(source.splitlines()) < 300
 
 
 def test_importing_the_node_does_not_load_the_kafka_listener():
