@@ -1,95 +1,15 @@
-"""Logging calls follow the conventions that let docs/reference/events.md be generated from them."""
+"""docs/reference/events.md is generated from the logging calls, whose form `scripts/conventions.py` checks."""
 
 from __future__ import annotations
 
 import ast
-import re
 
 import pytest
 from compatibility import public_names
 
 from scripts.reference import page_path
-from scripts.reference._event_calls import (
-    LEVELS,
-    Event,
-    events_in,
-    is_get_logger,
-    logger_areas,
-    logging_calls,
-    package_modules,
-)
+from scripts.reference._event_calls import Event, events_in, package_modules
 from scripts.reference.events import render
-
-ON_EVERY_LINE = {"timestamp", "level", "node", "area", "event", "exception"}
-SNAKE_CASE = re.compile(r"[a-z][a-z0-9]*(_[a-z0-9]+)*")
-# The client library and its applications, and code that filters, parses or creates log records.
-PLAIN_LOGGING = (
-    "client/",
-    "apps/",
-    "cli/client_advice.py",
-    "cli/worker/",
-    "worker.py",
-    "sim/",
-    "observability/logs.py",
-    "runtime/event_log.py",
-)
-
-
-def problems(name: str, tree: ast.Module) -> list[str]:
-    """The logging calls of a file that grep could not find or the reference could not list."""
-    found = []
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Attribute) and node.attr == "getLogger" and not name.startswith(PLAIN_LOGGING):
-            found.append(f"line {node.lineno}: a logger of the standard library: use get_logger")
-    if (
-        sum(is_get_logger(node) for node in ast.walk(tree)) != len(logger_areas(tree))
-        and name != "runtime/event_log.py"
-    ):
-        found.append("get_logger is called elsewhere than for a name of the module")
-    names = logger_areas(tree)
-    called = {id(call.func) for _, _, call in logging_calls(tree)}
-    for node in ast.walk(tree):
-        is_method = isinstance(node, ast.Attribute) and node.attr in LEVELS and getattr(node.value, "id", "") in names
-        if is_method and id(node) not in called:
-            found.append(f"line {node.lineno}: a method is passed on, and with it the name of the event")
-    for _, _, call in logging_calls(tree):
-        first = call.args[0] if call.args else None
-        if len(call.args) != 1 or not isinstance(first, ast.Constant) or not isinstance(first.value, str):
-            found.append(f"line {call.lineno}: the one positional argument is not the literal name of an event")
-        elif not SNAKE_CASE.fullmatch(first.value):
-            found.append(f"line {call.lineno}: {first.value!r} is not snake_case")
-        for keyword in call.keywords:
-            if keyword.arg is None:
-                found.append(f"line {call.lineno}: ** hides fields")
-            elif keyword.arg in ON_EVERY_LINE:
-                found.append(f"line {call.lineno}: {keyword.arg} stands on every line already")
-    return found
-
-
-def test_names_are_literals_in_snake_case() -> None:
-    found = {name: problems(name, tree) for name, tree in package_modules().items()}
-    assert {name: wrong for name, wrong in found.items() if wrong} == {}
-
-
-@pytest.mark.parametrize(
-    ("source", "problem"),
-    [
-        ("log.info(name, partition='t-0')", "not the literal name"),
-        ("log.info(f'led_{x}')", "not the literal name"),
-        ("log.info('led %s', x)", "not the literal name"),
-        ("log.error(exc_info=error)", "not the literal name"),
-        ("log.info('partitionLed')", "not snake_case"),
-        ("log.info('partition led')", "not snake_case"),
-        ("log.info('led', **facts)", "** hides fields"),
-        ("log.each('led', of=3, level=4)", "stands on every line"),
-        ("def f(): get_logger('y').info('led')", "get_logger is called elsewhere"),
-        ("say = log.info", "passed on"),
-        ("plain = logging.getLogger('x')", "standard library"),
-    ],
-)
-def test_a_planted_mistake_is_seen(source: str, problem: str) -> None:
-    tree = ast.parse(f"log = get_logger('x')\n{source}")
-    assert [found for found in problems("broker/planted.py", tree) if problem in found]
 
 
 def events_of(source):

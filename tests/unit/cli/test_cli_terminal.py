@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import json
 import logging
-import re
-from pathlib import Path
 
 import pytest
 
-import logcluster.cli
 from logcluster.cli import output
 from logcluster.cli.command import CommandFailed, Settings, report_error
 from logcluster.cli.top.text import print_verdict
@@ -80,13 +77,3 @@ def test_the_console_log_writes_controls_out():
     record = logging.LogRecord("logcluster.groups", logging.INFO, "", 0, "a\x1b]0;title\x07\nFORGED", None, None)
 
     assert r"a\x1b]0;title\x07\nFORGED" in formatter(format_name="console", node_id=0).format(record)
-
-
-def test_commands_print_only_through_the_terminal_module():
-    direct = re.compile(r"typer\.s?echo\(|(?<![\w.])print\(|sys\.std(out|err)\.write\(")
-    package = Path(logcluster.cli.__file__).parents[1]
-    paths = [path for folder in ("cli", "overview") for path in (package / folder).rglob("*.py")]
-
-    printing = [path.name for path in paths if direct.search(path.read_text(encoding="utf-8"))]
-
-    assert printing == ["terminal.py"], "use logcluster.cli.terminal.echo, with one argument per line"

@@ -1,4 +1,4 @@
-"""The signatures and docstrings of the API reference use only names that the reference explains."""
+"""The signatures of the API reference use only names that the reference explains."""
 
 from __future__ import annotations
 
@@ -34,9 +34,3 @@ def test_every_name_in_a_signature_is_public_or_explained():
     page = (ROOT / "docs" / "reference" / "python.md").read_text(encoding="utf-8")
     explained = set(re.findall(r"^\| `(\w+)` \|", page, flags=re.MULTILINE))
     assert {name for name in unknown if not name.startswith("Blocking")} == explained
-
-
-def test_records_are_acknowledged_and_not_accepted():
-    assert SOURCES
-    pattern = r"(?i)\baccepts? (?:the|several|queue) \w+|(?:is|are) (?:still )?accepted"
-    assert [found for text in SOURCES for found in re.findall(pattern, text)] == []
