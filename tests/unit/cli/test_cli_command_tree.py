@@ -66,23 +66,31 @@ def test_tree_has_the_commands_of_the_contract() -> None:
     assert not missing
 
 
-@pytest.mark.parametrize("path", LEAVES, ids=" ".join)
-def test_command_has_help_with_an_example_of_itself(path: tuple[str, ...]) -> None:
+def problem_of_help(path: tuple[str, ...]) -> str | None:
     shown = CliRunner().invoke(app, [*path, "--help"])
+    if shown.exit_code != 0:
+        return f"--help exits with {shown.exit_code}"
+    lines = [line.strip() for line in shown.stdout.splitlines()]
+    if not lines[lines.index("") + 1]:  # after the usage, which may take two lines
+        return "no summary"
+    example = lines[lines.index("Example:") + 1 :] if "Example:" in lines else []
+    return None if f"logcluster {' '.join(path)}" in "\n".join(example[:4]) else "no example of itself"
 
-    assert shown.exit_code == 0
-    lines = shown.stdout.splitlines()
-    summary = lines[lines.index("") + 1]  # after the usage, which may take two lines
-    assert summary.strip(), "the first line says what it does"
-    example = lines[next(number for number, line in enumerate(lines) if line.strip() == "Example:") + 1 :]
-    assert f"logcluster {' '.join(path)}" in "\n".join(example[:4])
+
+def test_every_command_has_help_with_an_example_of_itself() -> None:
+    wrong = [f"{' '.join(path)}: {problem}" for path in LEAVES if (problem := problem_of_help(path))]
+
+    assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("path", list(TREE), ids=" ".join)
-def test_command_and_group_take_the_global_options(path: tuple[str, ...]) -> None:
-    options = {name for parameter in TREE[path].params for name in parameter.opts}
+def test_every_command_and_group_takes_the_global_options() -> None:
+    missing = [
+        f"{' '.join(path)}: {option}"
+        for path, command in TREE.items()
+        for option in sorted(GLOBAL_OPTIONS - {name for parameter in command.params for name in parameter.opts})
+    ]
 
-    assert options >= GLOBAL_OPTIONS
+    assert not missing, "\n".join(missing)
 
 
 @pytest.mark.parametrize("path", [(), ("topic",), ("topic", "create")], ids=" ".join)
@@ -103,11 +111,15 @@ def test_no_summary_is_cut_off_in_a_list_of_commands() -> None:
     assert [line for line in lines if line.endswith("...")] == []
 
 
-@pytest.mark.parametrize("path", list(TREE), ids=" ".join)
-def test_every_parameter_says_what_it_is(path: tuple[str, ...]) -> None:
-    silent = [parameter.name for parameter in TREE[path].params if not getattr(parameter, "help", None)]
+def test_every_parameter_says_what_it_is() -> None:
+    silent = [
+        f"{' '.join(path)}: {parameter.name}"
+        for path, command in TREE.items()
+        for parameter in command.params
+        if parameter.name != "help" and not getattr(parameter, "help", None)
+    ]
 
-    assert silent in ([], ["help"])
+    assert not silent, "\n".join(silent)
 
 
 @pytest.mark.parametrize(

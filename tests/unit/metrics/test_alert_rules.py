@@ -24,15 +24,19 @@ def run_promtool(*arguments: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("alert", alerts(), ids=lambda alert: alert.name)
-def test_an_alert_reads_metrics_that_exist(alert: Alert) -> None:
+def unknown_names(alert: Alert) -> list[str]:
     names = metrics_in(alert.expression)
-    assert names, alert.expression
-    assert names - {"up"} <= series_names()
+    unknown = sorted(names - {"up"} - series_names()) if names else ["no metric"]
     for name, labels in labels_in(alert.expression).items():
         definition = CATALOGUE.get(re.sub(r"_(bucket|sum|count)$", "", name)) or CATALOGUE.get(name)
         known = set() if definition is None else set(definition.labels)
-        assert labels <= known | TARGET_LABELS, name
+        unknown += [f"{name}{{{label}}}" for label in sorted(labels - known - TARGET_LABELS)]
+    return unknown
+
+
+def test_every_alert_reads_metrics_that_exist() -> None:
+    wrong = [f"{alert.name} reads {name}" for alert in alerts() for name in unknown_names(alert)]
+    assert not wrong, "\n".join(wrong)
 
 
 def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
@@ -43,10 +47,15 @@ def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
         assert alert.severity in {"critical", "warning"}
 
 
-@pytest.mark.parametrize("name", [alert.name for alert in alerts()])
-def test_a_runbook_has_a_meaning_a_diagnosis_and_a_fix(name: str) -> None:
-    text = RUNBOOKS.read_text(encoding="utf-8").split(f"### {name}\n")[1].split("\n### ")[0]
-    assert all(f"**{word}.**" in text for word in ("Meaning", "Diagnosis", "Fix")), name
+def test_every_runbook_has_a_meaning_a_diagnosis_and_a_fix() -> None:
+    page = RUNBOOKS.read_text(encoding="utf-8")
+    missing = [
+        f"{alert.name}: {word}"
+        for alert in alerts()
+        for word in ("Meaning", "Diagnosis", "Fix")
+        if f"**{word}.**" not in page.partition(f"### {alert.name}\n")[2].partition("\n### ")[0]
+    ]
+    assert not missing, "\n".join(missing)
 
 
 def test_links_between_runbooks_lead_to_headings() -> None:

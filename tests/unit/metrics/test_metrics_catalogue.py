@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
-
 from logcluster.metrics.catalogue import CATALOGUE, FOREIGN_PREFIXES, SECTIONS, Definition
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -18,15 +16,23 @@ def test_no_name_stands_twice() -> None:
     assert len(CATALOGUE) == sum(len(section) for section in SECTIONS.values())
 
 
-@pytest.mark.parametrize("one", CATALOGUE.values(), ids=lambda one: one.name)
-def test_names_follow_the_rules(one: Definition) -> None:
-    assert one.name.startswith(("logcluster_", *FOREIGN_PREFIXES))
-    assert re.fullmatch(r"[a-z][a-z0-9_]*", one.name)
-    assert one.name.endswith("_total") == (one.kind == "counter"), "a counter, and nothing else, ends in _total"
-    assert not one.name.endswith(("_ms", "_milliseconds", "_kb", "_count", "_sum", "_bucket"))
-    if one.kind == "histogram":
-        assert one.name.endswith("_seconds")
-    assert one.help.endswith(".") and not RESERVED_LABELS & set(one.labels)
+def broken_rules(one: Definition) -> list[str]:
+    rules = {
+        "has a known prefix": one.name.startswith(("logcluster_", *FOREIGN_PREFIXES)),
+        "is snake_case": re.fullmatch(r"[a-z][a-z0-9_]*", one.name),
+        "ends in _total if and only if it is a counter": one.name.endswith("_total") == (one.kind == "counter"),
+        "has a base unit": not one.name.endswith(("_ms", "_milliseconds", "_kb")),
+        "has no suffix of a histogram's series": not one.name.endswith(("_count", "_sum", "_bucket")),
+        "ends in _seconds if it is a histogram": one.kind != "histogram" or one.name.endswith("_seconds"),
+        "has help that ends with a full stop": one.help.endswith("."),
+        "has no reserved label": not RESERVED_LABELS & set(one.labels),
+    }
+    return [rule for rule, holds in rules.items() if not holds]
+
+
+def test_names_follow_the_rules() -> None:
+    wrong = [f"{one.name}: a metric {rule}" for one in CATALOGUE.values() for rule in broken_rules(one)]
+    assert not wrong, "\n".join(wrong)
 
 
 def test_the_page_names_nothing_that_does_not_exist() -> None:

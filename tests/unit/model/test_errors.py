@@ -48,11 +48,10 @@ def test_numbers_are_unique() -> None:
     assert {error.code for error in concrete_errors()} == set(ERRORS_BY_CODE)
 
 
-@pytest.mark.parametrize("error_type", concrete_errors(), ids=lambda kind: kind.__name__)
-def test_every_error_describes_itself(error_type: type[LogClusterError]) -> None:
-    error = error_type(partition=3)
-    assert len(str(error)) > 10
-    assert error.facts == {"partition": 3}
+def test_every_error_describes_itself() -> None:
+    made = [error_type(partition=3) for error_type in concrete_errors()]
+    wrong = [type(error).__name__ for error in made if len(str(error)) <= 10 or error.facts != {"partition": 3}]
+    assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.parametrize(
