@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.broker.cloud.messages import CloudMessageRequests
+from logcluster.broker.requests.cloud_messages import CloudMessageRequests
 from logcluster.node.cloud_queues import CloudQueues
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from logcluster.broker.cloud.definitions import CloudQueueRequests
 from logcluster.broker.cloud.moves import MoveEnvironment, MoveTasks
+from logcluster.broker.requests.cloud_queues import CloudQueueRequests
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext

@@ -1,1 +1,1 @@
-"""Serves the operations of cloud queues, with their ACLs, quotas and audit events."""
+"""The ports through which the SQS and MNS APIs reach the broker, and the move tasks of cloud queues."""

@@ -8,10 +8,10 @@ import pytest
 from support.sim.cloud_queues import CALLER, CloudCluster
 
 from logcluster.broker.catalog.topics import QueueTopics
-from logcluster.broker.cloud.definitions import CloudQueueRequests
 from logcluster.broker.requests import audit
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin.topics import ALTER_GROUP_CONFIG, ALTER_TOPIC_CONFIG
+from logcluster.broker.requests.cloud_queues import CloudQueueRequests
 from logcluster.core.controller.requests import AlterGroupConfig, AlterTopicConfig
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.named_queues import catalog_epoch_of
