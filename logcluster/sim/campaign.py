@@ -25,18 +25,21 @@ import logcluster
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import perf_counter_ns
 from logcluster.sim.report import CLUSTER_KIND, SeedReport, crashed, result_from_json
+from logcluster.sim.watchdog import CPU_EXIT_CODE, STALL_MARK, kill_group
 
-WALL_MS_MAX: Final = 120_000
+CPU_MS_MAX: Final = 120_000
+STALL_MS_MAX: Final = 120_000
 JOBS_PER_WORKER: Final = 200
 GRACE_MS: Final = 10_000
-"""How long after its bound a worker may take to end itself, before it is killed."""
+"""How long after its stall limit a worker may take to end itself, before it is killed."""
 START_MS_MAX: Final = 300_000
 """For an interpreter and its imports, on a machine that has much else to do."""
 EXIT_MS_MAX: Final = 5_000
 """How long a worker that closed its output may take to be gone."""
 TICK_MS: Final = 500
 STDERR_TAIL_BYTES: Final = 16 * 1024
-STDERR_TAIL_LINES: Final = 40
+STDERR_TAIL_LINES: Final = 110
+"""A stack has up to 100 frames, and begins with the innermost."""
 
 
 class CampaignFailed(LogClusterError):
@@ -142,7 +145,8 @@ class WorkerPool:
     """Runs jobs in up to `workers` processes. Leaving the context manager stops all of them.
 
     Args:
-        wall_ms_max: the wall time limit of a job. A job that exceeds it counts as hung.
+        cpu_ms_max: the CPU time limit of a job, without the processes that it forks.
+        stall_ms_max: the wall time for which a job may make no progress; see `watchdog`.
         jobs_per_worker: the number of jobs after which a worker is replaced.
         from_sources: whether workers run the Python sources even in a compiled build. Ablations need this, because
             compiled functions cannot be edited.
@@ -153,13 +157,15 @@ class WorkerPool:
         workers: int,
         *,
         command: Sequence[str] | None = None,
-        wall_ms_max: int = WALL_MS_MAX,
+        cpu_ms_max: int = CPU_MS_MAX,
+        stall_ms_max: int = STALL_MS_MAX,
         jobs_per_worker: int = JOBS_PER_WORKER,
         from_sources: bool = False,
     ) -> None:
         self._workers_max = workers
         self._command = list(command or worker_command())
-        self._wall_ms_max = wall_ms_max
+        self._cpu_ms_max = cpu_ms_max
+        self._stall_ms_max = stall_ms_max
         self._jobs_per_worker = jobs_per_worker
         self._environment = {"LOGCLUSTER_PURE": "1"} if from_sources else {}
         self._selector = selectors.DefaultSelector()
@@ -215,7 +221,7 @@ class WorkerPool:
             if job is None:
                 break
             worker = idle.pop() if idle else self._start()
-            worker.give(job, self._wall_ms_max)
+            worker.give(job, cpu_ms_max=self._cpu_ms_max, stall_ms_max=self._stall_ms_max)
             busy += 1
         return busy > 0
 
@@ -252,13 +258,15 @@ class WorkerPool:
         Raises:
             CampaignFailed: it died before it was ready.
         """
-        wall_ms = worker.job_ms()
+        wall_ms, is_late = worker.job_ms(), worker.is_late()
         self._remove(worker)
         said = worker.last_words or "(no output)"
         if not worker.is_ready:
             raise CampaignFailed(f"a simulator worker did not start:\n{said}")
-        if wall_ms >= self._wall_ms_max:
-            trouble = f"no result within {self._wall_ms_max / 1000:g} s; the worker's stack was:\n{said}"
+        if worker.exit_code == CPU_EXIT_CODE:
+            trouble = f"no result within {self._cpu_ms_max / 1000:g} s of CPU time; the worker's stack was:\n{said}"
+        elif is_late or STALL_MARK in said:
+            trouble = f"no progress for {self._stall_ms_max / 1000:g} s; the worker's stack was:\n{said}"
         else:
             trouble = f"the worker exited with code {worker.exit_code}:\n{said}"
         return Outcome(job, None, trouble, wall_ms)
@@ -287,20 +295,20 @@ class _Worker:
         self._unread = b""
         self.job: Job | None = None
         self._job_id = 0
-        self._given_ns = perf_counter_ns()
-        self._wall_ms_max = WALL_MS_MAX
+        self._given_ns = self._heard_ns = perf_counter_ns()
+        self._stall_ms_max = STALL_MS_MAX
         self._is_open = True
         self.jobs_done = 0
         self.is_ready = False
         self.last_words = ""
         """The end of what it wrote to standard error; known when it has ended."""
 
-    def give(self, job: Job, wall_ms_max: int) -> None:
+    def give(self, job: Job, *, cpu_ms_max: int, stall_ms_max: int) -> None:
         """Send a job to the idle worker; a worker that has died is noticed when its answer is read."""
         self.job = job
         self._job_id = next(self._ids)
-        self._wall_ms_max = wall_ms_max
-        self._given_ns = perf_counter_ns()
+        self._stall_ms_max = stall_ms_max
+        self._given_ns = self._heard_ns = perf_counter_ns()
         # Parent and child share the file's position: what earlier jobs said is dropped, so the file stays small.
         self._stderr.seek(0)
         self._stderr.truncate()
@@ -313,7 +321,8 @@ class _Worker:
             "plan": job.plan,
             "timeline": job.with_timeline,
             "history_directory": job.history_directory,
-            "wall_ms_max": wall_ms_max,
+            "cpu_ms_max": cpu_ms_max,
+            "stall_ms_max": stall_ms_max,
         }
         with suppress(BrokenPipeError):
             stdin = _pipe(self._process.stdin)
@@ -325,12 +334,13 @@ class _Worker:
         try:
             while chunk := os.read(self.answers.fileno(), 1 << 20):
                 self._unread += chunk
+                self._heard_ns = perf_counter_ns()
             self._is_open = False
         except BlockingIOError:
             pass
         lines = self._unread.split(b"\n")
         self._unread = lines.pop()
-        return [json.loads(line) for line in lines], self._is_open
+        return [json.loads(line) for line in lines if line], self._is_open
 
     def take(self, message: Mapping[str, Any]) -> Outcome | None:
         """The outcome that a message stands for; the worker is idle afterwards."""
@@ -351,8 +361,8 @@ class _Worker:
 
     def is_late(self) -> bool:
         """It should have ended itself long ago."""
-        limit_ms = self._wall_ms_max + GRACE_MS if self.is_ready else START_MS_MAX
-        return self.job is not None and self.job_ms() > limit_ms
+        limit_ms = self._stall_ms_max + GRACE_MS if self.is_ready else START_MS_MAX
+        return self.job is not None and (perf_counter_ns() - self._heard_ns) // 1_000_000 > limit_ms
 
     @property
     def process_id(self) -> int:
@@ -369,7 +379,7 @@ class _Worker:
         if not self._is_open:
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(EXIT_MS_MAX / 1000)
-        self._process.kill()
+        kill_group(self._process.pid)
         self._process.wait()
         self.answers.close()
         self._stderr.seek(max(0, self._stderr.seek(0, os.SEEK_END) - STDERR_TAIL_BYTES))

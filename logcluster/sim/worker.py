@@ -1,9 +1,9 @@
 """A worker process of a campaign: reads one job per line, runs it, and responds with one line of JSON.
 
 Only `campaign.WorkerPool` starts `python -m logcluster.sim.worker`. Standard output carries only responses. Output of
-the code under test goes to standard error, which the pool keeps for crash reports. If a job takes too long, the process
-writes its stack to standard error and exits. The watchdog is the interpreter's faulthandler thread, so it fires even if
-Python code never yields. The worker exits at the end of standard input, so it outlives its campaign by at most one job.
+the code under test goes to standard error, which the pool keeps for crash reports. An empty line among the responses
+reports progress. If a job does not finish, `watchdog` ends the process. The worker exits at the end of standard input,
+so it outlives its campaign by at most one job.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import Any
 
 from logcluster.runtime.clock import perf_counter_ns
 from logcluster.sim.report import CLUSTER_KIND, core_result_to_json, file_stem, result_to_json
+from logcluster.sim.watchdog import Watchdog
 
 JobFunction = Callable[[dict[str, Any]], dict[str, Any]]
 READY = {"ready": True}
@@ -35,16 +36,16 @@ def serve(run: JobFunction) -> None:
     answers = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)
     faulthandler.enable()
+    watchdog = Watchdog(on_progress=lambda: os.write(answers.fileno(), b"\n"))
     _say(answers, READY)
     for line in sys.stdin:
         job = json.loads(line)
         started_ns = perf_counter_ns()
-        faulthandler.dump_traceback_later(job["wall_ms_max"] / 1000, exit=True)
         try:
-            answer: dict[str, Any] = {"value": run(job)}
+            with watchdog.watching(cpu_ms_max=job["cpu_ms_max"], stall_ms_max=job["stall_ms_max"]):
+                answer: dict[str, Any] = {"value": run(job)}
         except Exception:  # noqa: BLE001  (whatever breaks is the finding)
             answer = {"error": traceback.format_exc()}
-        faulthandler.cancel_dump_traceback_later()
         _say(answers, {**answer, "id": job["id"], "wall_ms": (perf_counter_ns() - started_ns) // 1_000_000})
 
 

@@ -63,7 +63,7 @@ def run(settings: Settings, jobs: Sequence[Job], *, workers: int | None) -> None
         return not options["keep_going"] and (outcome.value is None or bool(outcome.value["failed"]))
 
     source = JobList(jobs, is_bad=is_bad, on_each=add)
-    pool = WorkerPool(workers or processors(), wall_ms_max=JOB_MS_MAX, from_sources=options["ablation"] is not None)
+    pool = WorkerPool(workers or processors(), cpu_ms_max=JOB_MS_MAX, from_sources=options["ablation"] is not None)
     with progress("crash points", total=len(jobs), unit="jobs") as line, pool:
         is_interrupted = campaigns.run_until_interrupt(
             pool, source, on_tick=lambda: line.update(len(source.outcomes), text=f"{cases.total():,} cases")

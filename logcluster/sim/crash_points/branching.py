@@ -10,6 +10,7 @@ import warnings
 from typing import Any, Final, NoReturn
 
 from logcluster.runtime import forks
+from logcluster.sim.watchdog import Watchdog
 
 CPU_SECONDS_MAX: Final = 60
 
@@ -31,7 +32,8 @@ class Branches:
     def fork(self) -> dict[str, Any] | None:
         """Return None in the child. In the parent, wait for the child's result, or raise `BranchDied`."""
         loop = asyncio.get_running_loop()
-        forks._holders.clear()  # simulated clients share no socket with the parent, so they must keep working
+        # Simulated clients share no socket with the parent, so they must keep working.
+        forks._holders -= {holder for holder in forks._holders if not isinstance(holder, Watchdog)}
         reading, writing = os.pipe()
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # about the watchdog's thread
             process_id = os.fork()

@@ -12,8 +12,20 @@ import pytest
 from logcluster.sim.campaign import CampaignFailed, Job, JobList, Outcome, WorkerPool
 
 FAKE_WORKER = """
-import os, signal
+import asyncio, itertools, os, signal, threading, time
+from logcluster.sim.crash_points.branching import Branches
 from logcluster.sim.worker import serve
+
+def work(duration_s):
+    end = time.monotonic() + duration_s
+    while time.monotonic() < end:
+        pass
+
+async def branch():
+    branches = Branches()
+    if branches.fork() is None:
+        work(3)
+        branches.finish({})
 
 def run(job):
     seed, how = job["seed"], job["options"].get("how", {}).get(str(job["seed"]), "passes")
@@ -25,6 +37,20 @@ def run(job):
         os.kill(os.getpid(), signal.SIGSTOP)
     if how == "hangs":
         while True:
+            pass
+    if how == "hangs in C":
+        sum(itertools.repeat(0))
+    if how == "deadlocks":
+        threading.Event().wait()
+    if how == "waits":
+        time.sleep(1)
+    if how == "works":
+        work(3)
+    if how == "forks":
+        asyncio.run(branch())
+    if how == "burns":
+        end = time.process_time() + 0.2
+        while time.process_time() < end:
             pass
     if how == "raises":
         raise RuntimeError(f"seed {seed} broke")
@@ -83,22 +109,55 @@ def test_worker_that_dies_is_a_crash_of_its_seed_and_the_others_go_on(worker: li
     assert "last words of 4" in problem.detail
 
 
-def test_worker_that_hangs_is_ended_and_says_where_it_was(worker: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 60_000)  # It ends by itself, however slow the machine is.
-    (outcome,) = run_all(worker, seeds(range(1, 2), _1="hangs"), wall_ms_max=1_000)
+@pytest.mark.parametrize("how", ["hangs", "hangs in C"])
+def test_worker_that_uses_up_its_cpu_time_is_ended_and_says_where_it_was(worker: list[str], how: str) -> None:
+    (outcome,) = run_all(worker, seeds(range(1, 2), _1=how), cpu_ms_max=200)
 
     (problem,) = outcome.report().findings
     assert problem.name == "crash"
-    assert "no result within 1 s" in problem.detail
+    assert "no result within 0.2 s of CPU time" in problem.detail
     assert "fake_worker.py" in problem.detail, "the stack of the loop"
+
+
+def test_time_without_a_processor_does_not_count(worker: list[str]) -> None:
+    (outcome,) = run_all(worker, seeds(range(1, 2), _1="waits"), cpu_ms_max=500)
+
+    assert outcome.trouble == ""
+    assert outcome.wall_ms > 500
+
+
+def test_each_job_has_the_whole_cpu_time(worker: list[str]) -> None:
+    jobs = seeds(range(1, 4), _1="burns", _2="burns", _3="burns")
+
+    assert [outcome.trouble for outcome in run_all(worker, jobs, workers=1, cpu_ms_max=500)] == ["", "", ""]
+
+
+def test_worker_that_blocks_is_ended_and_says_where_it_was(worker: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 60_000)  # It ends by itself, however slow the machine is.
+    (outcome,) = run_all(worker, seeds(range(1, 2), _1="deadlocks"), stall_ms_max=1_000)
+
+    assert "no progress for 1 s" in outcome.trouble
+    assert "fake_worker.py" in outcome.trouble, "the stack of the wait"
+
+
+@pytest.mark.parametrize("how", ["works", "forks"])
+def test_job_that_makes_progress_outlasts_the_stall_limit(
+    worker: list[str], monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 0)
+    monkeypatch.setattr("logcluster.sim.campaign.TICK_MS", 20)
+    (outcome,) = run_all(worker, seeds(range(1, 2), _1=how), stall_ms_max=2_000)
+
+    assert outcome.trouble == ""
+    assert outcome.wall_ms > 2_000
 
 
 def test_worker_that_stands_still_is_killed_from_outside(worker: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 0)
     monkeypatch.setattr("logcluster.sim.campaign.TICK_MS", 20)
-    (outcome,) = run_all(worker, seeds(range(1, 2), _1="stops"), wall_ms_max=300)
+    (outcome,) = run_all(worker, seeds(range(1, 2), _1="stops"), stall_ms_max=300)
 
-    assert "no result within 0.3 s" in outcome.report().findings[0].detail
+    assert "no progress for 0.3 s" in outcome.report().findings[0].detail
 
 
 def test_the_time_of_a_job_begins_when_its_worker_has_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,7 +165,7 @@ def test_the_time_of_a_job_begins_when_its_worker_has_started(tmp_path: Path, mo
     script = tmp_path / "slow_start.py"
     script.write_text("import time\ntime.sleep(3)\n" + FAKE_WORKER)
 
-    (outcome,) = run_all([sys.executable, str(script)], seeds(range(1, 2)), wall_ms_max=2_500)
+    (outcome,) = run_all([sys.executable, str(script)], seeds(range(1, 2)), stall_ms_max=2_500)
 
     assert outcome.report().passed
 
