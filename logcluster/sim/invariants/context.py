@@ -11,14 +11,16 @@ from collections.abc import Callable, Mapping
 from logcluster.broker.controller.active_term import ActiveTerm
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.role import Role as ReplicaRole
-from logcluster.core.metadata.image import EMPTY, MetadataImage
+from logcluster.core.metadata.image import EMPTY, MetadataImage, TopicImage
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.raft.messages import HardState
 from logcluster.core.raft.roles import Role
 from logcluster.core.raft.state import ReplicaState
 from logcluster.core.replication.leader import LeaderState
 from logcluster.model.disk_space_level import DiskSpaceLevel
+from logcluster.model.ids import TopicId
 from logcluster.node import Node
+from logcluster.node.queues import Queues
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants.catalogue import INVARIANTS
 from logcluster.sim.invariants.history import CommitListener, Copy, PartitionHistory
@@ -53,6 +55,13 @@ class Watch:
         self.hosted: Mapping[PartitionKey, Partition] = hosted_partitions(node)
         self.rows: list[Seen] = []
         """What was last seen of each hosted replica, in the order of `hosted`."""
+        self.partitions: list[Partition] = []
+        """Those of `rows`."""
+        self.assigned: set[int] = set()
+        """The positions of the rows that may have changed since they were last compared."""
+        self.compared: set[int] = set()
+        """The positions of the rows that were compared or are new, until a later observer takes them."""
+        self.queues = node.components.find(Queues)
         self.raft = raft
         self.hard_state: HardState | None = None
         self.commit_index = -1
@@ -84,6 +93,7 @@ class Context:
         """The newest committed metadata, replayed from the quorum's log independently of the nodes."""
         self.on_commit: CommitListener | None = None
         self._on_finding = on_finding
+        self._configs: dict[TopicId, tuple[TopicImage, TopicConfig]] = {}
         self._reported: dict[tuple[str, object], None] = {}
 
     def report(self, name: str, subject: object, detail: str) -> None:
@@ -122,11 +132,17 @@ class Context:
     def note_flush_mode(self, history: PartitionHistory, partition: Partition) -> None:
         """Remember whether page caches ever counted: by the topic's committed settings, not by what replicas do."""
         topic = self.image.topics.get(history.key.topic_id)
-        config = partition.replica.config if topic is None else TopicConfig.from_overrides(topic.config)
+        config = partition.replica.config if topic is None else self._config_of(topic)
         if config.flush_mode != "sync":
             history.was_async = True
         if config.is_compacted or config.standby_source:  # a copy has gaps where its source has deleted records
             history.is_compacted = True
+
+    def _config_of(self, topic: TopicImage) -> TopicConfig:
+        known = self._configs.get(topic.topic_id)
+        if known is None or known[0] is not topic:
+            known = self._configs[topic.topic_id] = (topic, TopicConfig.from_overrides(topic.config))
+        return known[1]
 
     def adopt(self, watch: Watch, key: PartitionKey, partition: Partition) -> tuple[Copy, bool]:
         """The copy behind a hosted partition that is seen for the first time; also whether its files are new ones."""

@@ -1,7 +1,8 @@
 """Runs all invariants as one observer of a world. After every event it checks the process that ran for changes.
 
-Per event, it reads a few attributes of each hosted replica and passes any change to the relevant invariants. Expensive
-checks run at checkpoints and when a node starts or stops.
+Per event, it compares a few attributes of the hosted replicas and passes any change to the relevant invariants. Where
+`assignments` can tell which replicas were written to, it skips the others. Expensive checks run at checkpoints and when
+a node starts or stops.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.sim import partition_work, record_work
 from logcluster.sim.findings import Finding
+from logcluster.sim.invariants import assignments
 from logcluster.sim.invariants.context import Context, Seen, Watch
 from logcluster.sim.invariants.coordinators import Coordinators
 from logcluster.sim.invariants.disk_space import DiskSpace
@@ -62,8 +64,11 @@ class Invariants:
         self._disk_space = DiskSpace(context)
         self.loop_work = LoopWork(context)
         self.queues = Queues(context)
-        self._machines: dict[str, NodeView] = {machine.name: machine for machine in world.nodes.values()}
         self._watches = context.watches
+        self._watch_by_process: dict[object, Watch] = {}
+        self._positions: dict[object, tuple[Watch, int]] = {}
+        """The row of each hosted partition, of its replica and of its log."""
+        self._knows_assignments = False
         self._follow_disks()
 
     def _follow_disks(self) -> None:
@@ -72,9 +77,19 @@ class Invariants:
 
     @contextmanager
     def counting(self) -> Iterator[None]:
-        """The block in which work is counted; without it, no turn is too long."""
-        with record_work.counted(self.loop_work.spend), partition_work.counted(self.loop_work.spend):
-            yield
+        """The block in which work is counted; without it, no turn is too long, and every event compares every replica.
+
+        It must be entered before the world runs.
+        """
+        with (
+            record_work.counted(self.loop_work.spend),
+            partition_work.counted(self.loop_work.spend),
+            assignments.reported(self._on_assignment) as self._knows_assignments,
+        ):
+            try:
+                yield
+            finally:
+                self._knows_assignments = False
 
     @property
     def context(self) -> Context:
@@ -103,12 +118,9 @@ class Invariants:
 
     def after_event(self, process: object | None) -> None:
         """Look at the node whose process has just run a callback."""
-        machine = self._machines.get(getattr(process, "name", ""))
-        if machine is None or machine.process is not process:
-            return
-        watch = self._watches.get(machine.node_id)
-        if watch is None or watch.process is not process:
-            return  # it is starting: nothing of it is complete yet
+        watch = self._watch_by_process.get(process)
+        if watch is None or watch.machine.process is not process:
+            return  # not a node, or one that is starting: nothing of it is complete yet
         raft = watch.raft
         if raft is not None and (
             raft.commit_index != watch.commit_index
@@ -119,22 +131,14 @@ class Invariants:
         if self.moves.deleted:
             self.moves.check_deletions()
         node = watch.node
-        if len(node.logs.quarantined) != watch.damaged_count:
-            watch.damaged_count = len(node.logs.quarantined)
-            self._durability.note_set_aside(machine)
-        hosted, rows = watch.hosted, watch.rows
-        if len(hosted) != len(rows):
-            rows = self._align(watch)
-        for partition, row in zip(hosted.values(), rows, strict=True):
-            if partition is not row.partition:
-                self._align(watch)
-                break
-            if (
-                row.replica.high_watermark != row.high_watermark
-                or row.log.log_end_offset != row.log_end_offset
-                or partition.role is not row.role
-            ):
-                self._changed(watch, row, partition)
+        logs = node.logs
+        if len(logs.quarantined) != watch.damaged_count:
+            watch.damaged_count = len(logs.quarantined)
+            self._durability.note_set_aside(watch.machine)
+        if [*watch.hosted.values()] != watch.partitions:
+            self._align(watch)
+        if watch.assigned or not self._knows_assignments:
+            self._compare_rows(watch)
         if node.loader.image is not watch.image:
             self._on_broker_image(watch)
         controller = node.controller
@@ -142,7 +146,7 @@ class Invariants:
             controller.committed is not watch.committed or active_term_of(node) is not watch.active_term
         ):
             self._on_controller(watch)
-        watch.room = node.logs.space.room
+        watch.room = logs.space.room
         self.queues.after_event(watch)
 
     def on_node_running(self, node: NodeView) -> None:
@@ -152,13 +156,15 @@ class Invariants:
             return
         self._follow_disks()
         self._durability.on_node_running(node)
+        self._end_watch(node)
         watch = self._watches[node.node_id] = Watch(node, running, raft_state(running))
+        self._watch_by_process[watch.process] = watch
         watch.damaged_count = len(damaged_logs(running))
         self.after_event(node.process)
 
     def on_node_down(self, node: NodeView, *, power_loss: bool) -> None:
         """A process of a node has gone; its disk is about to forget what it may."""
-        self._watches.pop(node.node_id, None)
+        self._end_watch(node)
         self._durability.on_node_down(node, power_loss=power_loss)
 
     def at_checkpoint(self) -> None:
@@ -187,8 +193,42 @@ class Invariants:
 
     # -- changes --------------------------------------------------------------------------------------------------
 
+    def _on_assignment(self, instance: object) -> None:
+        found = self._positions.get(instance)
+        if found is not None:
+            found[0].assigned.add(found[1])
+
+    def _compare_rows(self, watch: Watch) -> None:
+        rows = watch.rows
+        positions = sorted(watch.assigned) if self._knows_assignments else range(len(rows))
+        watch.assigned.clear()
+        watch.compared.update(positions)
+        for position in positions:
+            row = rows[position]
+            if (
+                row.replica.high_watermark != row.high_watermark
+                or row.log.log_end_offset != row.log_end_offset
+                or row.partition.role is not row.role
+            ):
+                self._changed(watch, row, row.partition)
+
+    def _end_watch(self, node: NodeView) -> None:
+        watch = self._watches.pop(node.node_id, None)
+        if watch is not None:
+            del self._watch_by_process[watch.process]
+            self._forget_positions(watch)
+
+    def _forget_positions(self, watch: Watch) -> None:
+        for row in watch.rows:
+            for instance in (row.partition, row.replica, row.log):
+                self._positions.pop(instance, None)
+
     def _align(self, watch: Watch) -> list[Seen]:
         """Other replicas are hosted than before: forget those that are gone, begin with those that are new."""
+        partitions = [*watch.hosted.values()]
+        if partitions == watch.partitions:
+            return watch.rows
+        self._forget_positions(watch)
         known = {row.partition.topic_id_partition: row for row in watch.rows}
         watch.rows = []
         for key, partition in watch.hosted.items():
@@ -196,6 +236,10 @@ class Invariants:
             watch.rows.append(
                 row if row is not None and row.partition is partition else self._begin(watch, key, partition)
             )
+        for position, row in enumerate(watch.rows):
+            self._positions |= dict.fromkeys((row.partition, row.replica, row.log), (watch, position))
+        watch.partitions = partitions
+        watch.assigned, watch.compared = set(range(len(partitions))), set(range(len(partitions)))
         return watch.rows
 
     def _begin(self, watch: Watch, key: PartitionKey, partition: Partition) -> Seen:

@@ -15,7 +15,6 @@ from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.queues import EndReason, QueuePartitionKey
-from logcluster.node.queues import Queues as QueuesComponent
 from logcluster.sim.invariants.context import Context, Watch
 
 
@@ -84,18 +83,25 @@ class Queues:
 
     def after_event(self, watch: Watch) -> None:
         """Look at the queues of a node that has just run."""
-        for queue, core in _queues(watch):
-            seen = self._seen.get(core)
-            if seen is None:
-                seen = self._seen[core] = _Seen()
-            if core.written_change != seen.written:
-                seen.written = core.written_change
-                self._stored(watch, queue, seen)
-            if core._change != seen.change:
-                seen.change, seen.picture = core._change, _Picture(core)
-            if core._locks._lock_count != seen.held_mark:
-                seen.held_mark = core._locks._lock_count
-                self._check_held(watch, queue, core)
+        if watch.queues is None:
+            return
+        # Not through `_queues`, whose generator would cost more than the comparisons.
+        for group in watch.queues.host._groups.values():
+            for queue in group.queues.values():
+                core = queue.core
+                if core is None or queue.is_over:
+                    continue
+                seen = self._seen.get(core)
+                if seen is None:
+                    seen = self._seen[core] = _Seen()
+                if core.written_change != seen.written:
+                    seen.written = core.written_change
+                    self._stored(watch, queue, seen)
+                if core._change != seen.change:
+                    seen.change, seen.picture = core._change, _Picture(core)
+                if core._locks._lock_count != seen.held_mark:
+                    seen.held_mark = core._locks._lock_count
+                    self._check_held(watch, queue, core)
 
     def check_node(self, watch: Watch) -> None:
         """Every queue's check of itself."""
@@ -155,9 +161,8 @@ class Queues:
 
 def _queues(watch: Watch) -> Iterator[tuple[QueuePartitionDriver, QueuePartitionState]]:
     """Those that are loaded."""
-    queues = watch.node.components.find(QueuesComponent)
-    if queues is not None:
-        for group in queues.host._groups.values():
+    if watch.queues is not None:
+        for group in watch.queues.host._groups.values():
             for queue in group.queues.values():
                 if queue.core is not None and not queue.is_over:
                     yield queue, queue.core

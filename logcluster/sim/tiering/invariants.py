@@ -108,9 +108,11 @@ class RemoteLogs:
         if self._context.image is not self._image:
             self._on_image(self._context.image)
         watch = self._context.watches.get(self._node_ids.get(getattr(process, "name", ""), -1))
-        if watch is None or watch.process is not process:
+        if watch is None or watch.process is not process or not watch.compared:
             return
-        for row in watch.rows:
+        positions, watch.compared = sorted(watch.compared), set()
+        for position in positions:
+            row = watch.rows[position]
             replica = row.replica
             state = (row.log.log_start_offset, replica.hidden_offset, replica.high_watermark, row.role, replica.config)
             if self._seen.get(row.partition) != state:
