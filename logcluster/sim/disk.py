@@ -42,16 +42,15 @@ _FileOperation = _Write | _Resize
 
 
 def _apply(content: bytearray, operation: _FileOperation) -> None:
-    match operation:
-        case _Write(position, data):
-            if position > len(content):
-                content.extend(bytes(position - len(content)))
-            content[position : position + len(data)] = data
-        case _Resize(size_bytes, grow_only):
-            if size_bytes > len(content):
-                content.extend(bytes(size_bytes - len(content)))
-            elif not grow_only:
-                del content[size_bytes:]
+    if isinstance(operation, _Write):
+        position, data = operation.position, operation.data
+        if position > len(content):
+            content.extend(bytes(position - len(content)))
+        content[position : position + len(data)] = data
+    elif operation.size_bytes > len(content):
+        content.extend(bytes(operation.size_bytes - len(content)))
+    elif not operation.grow_only:
+        del content[operation.size_bytes :]
 
 
 class _FileNode:

@@ -30,7 +30,9 @@ Arguments = TypeVarTuple("Arguments")
 CANCELLED_TIMERS_MIN: Final = 256
 """Cancelled timers are swept out when they are this many, and more than the live ones."""
 TRACE_BUFFER_SIZE_BYTES: Final = 1 << 16
-_TURN: Final = struct.Struct("<dII")
+TURNS_PER_HASH_UPDATE: Final = 1024
+_pack_turn: Final = struct.Struct("<dII").pack
+_allocate: Final = object.__new__
 
 
 class SimulationError(Exception):
@@ -86,6 +88,9 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         on_event: called with the process after each of its callbacks. It may raise to stop the run.
     """
 
+    get_debug = staticmethod(bool)  # type: ignore[assignment]
+    """Always False. Every future asks, and a built-in answers without a Python frame."""
+
     def __init__(self, rng: random.Random) -> None:
         super().__init__()
         self._rng = rng
@@ -114,14 +119,16 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         """Make `data` part of the trace: what was delivered, which fault was injected."""
         self._trace += data
         if len(self._trace) > TRACE_BUFFER_SIZE_BYTES:
-            self._hash.update(self._trace)
-            self._trace.clear()
+            self._update_hash()
 
     def trace_hash(self) -> str:
         """The hash of all that happened so far, in hexadecimal."""
+        self._update_hash()
+        return self._hash.hexdigest()
+
+    def _update_hash(self) -> None:
         self._hash.update(self._trace)
         self._trace.clear()
-        return self._hash.hexdigest()
 
     def fail(self, error: BaseException) -> None:
         """End the run: `run_until_complete` raises `error` after this callback. The first call decides."""
@@ -141,13 +148,17 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
     ) -> events.Handle:
         if context is None:
             context = copy_context()
-        handle = events.Handle(callback, args, self, context)
+        # Without the constructor, which is slow for the sake of a debug mode that this loop does not have.
+        handle: Any = _allocate(events.Handle)
+        handle._callback, handle._args, handle._context = callback, args, context
+        handle._loop, handle._cancelled = self, False
+        handle._repr = handle._source_traceback = None
         process = context.get(CURRENT_PROCESS, self._kernel)
         if process.is_alive:
             process.ready.append(handle)
             if not process.is_queued:
                 self._queue(process)
-        return handle
+        return handle  # type: ignore[no-any-return]
 
     def call_soon_threadsafe(
         self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
@@ -162,7 +173,7 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         *args: *Arguments,
         context: Context | None = None,
     ) -> events.TimerHandle:
-        return self.call_at(self._now + delay, callback, *args, context=context)
+        return self._set_timer(self._now + delay, callback, args, context)
 
     def call_at(
         self,
@@ -171,13 +182,20 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         *args: *Arguments,
         context: Context | None = None,
     ) -> events.TimerHandle:
-        if context is None:
-            context = copy_context()
-        timer = events.TimerHandle(when, callback, args, self, context)
-        timer._scheduled = True  # type: ignore[attr-defined]  # so that its cancellation is counted
+        return self._set_timer(when, callback, args, context)
+
+    def _set_timer(
+        self, when: float, callback: Callable[..., object], args: tuple[Any, ...], context: Context | None
+    ) -> events.TimerHandle:
+        timer: Any = _allocate(events.TimerHandle)
+        timer._callback, timer._args, timer._when = callback, args, when
+        timer._context = copy_context() if context is None else context
+        timer._loop, timer._cancelled = self, False
+        timer._repr = timer._source_traceback = None
+        timer._scheduled = True  # so that its cancellation is counted
         self._sequence += 1
         heapq.heappush(self._timers, (when, self._sequence, timer))
-        return timer
+        return timer  # type: ignore[no-any-return]
 
     def _timer_handle_cancelled(self, handle: events.TimerHandle) -> None:
         if not handle._scheduled:  # type: ignore[attr-defined]
@@ -205,13 +223,12 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         """Put a process with ready callbacks in line, now or when its slowness and its work allow."""
         if process.is_paused or process.is_delayed:
             return
-        delay = (process.slowness - 1.0) / 1000
-        if process.busy_until > self._now:
-            delay += process.busy_until - self._now
-        if delay > 0:
-            process.is_delayed = True
-            self.call_later(delay, self._end_delay, process, context=_EMPTY)
-            return
+        if process.slowness != 1.0 or process.busy_until > self._now:
+            delay = (process.slowness - 1.0) / 1000 + max(0.0, process.busy_until - self._now)
+            if delay > 0:
+                process.is_delayed = True
+                self._set_timer(self._now + delay, self._end_delay, (process,), _EMPTY)
+                return
         process.is_queued = True
         self._runnable.append(process)
 
@@ -257,25 +274,24 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
     # -- the loop -------------------------------------------------------------------------------------------------
 
     def _run_once(self) -> None:
-        """One turn of one process; called by `run_forever` again and again."""
-        if self._timers and (not self._runnable or self._timers[0][0] <= self._now):
-            self._expire_timers()
+        """Run turns until the loop is stopped; called by `run_forever`."""
         runnable = self._runnable
-        if not runnable:
-            if not self._timers:
+        while True:
+            if not runnable or (self._timers and self._timers[0][0] <= self._now):
+                self._expire_timers()
+            if runnable:
+                process = runnable.pop()
+                if runnable and (position := self._rng.randrange(len(runnable) + 1)) < len(runnable):
+                    process, runnable[position] = runnable[position], process
+                process.is_queued = False
+                if process.is_alive and not process.is_paused:
+                    self._run_turn(process)
+                    if process.ready and process.is_alive:
+                        self._queue(process)
+            elif not self._timers:
                 raise SimulationDeadlock("nothing is ready and no timer is set")
-            return
-        count = len(runnable)
-        position = self._rng.randrange(count) if count > 1 else 0
-        process = runnable[position]
-        runnable[position] = runnable[-1]
-        runnable.pop()
-        process.is_queued = False
-        if process.is_paused or not process.is_alive:
-            return
-        self._run_turn(process)
-        if process.ready and not process.is_queued and process.is_alive:
-            self._queue(process)
+            if self._stopping:  # type: ignore[attr-defined]
+                return
 
     def _run_turn(self, process: Schedulable) -> None:
         """Run the callbacks that are ready now, as a real loop would between two looks at its selector."""
@@ -283,12 +299,13 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         process.turn_count += 1
         ready = process.ready
         count = len(ready)
-        self.note(_TURN.pack(self._now, process.number, count))
+        self._trace += _pack_turn(self._now, process.number, count)
+        if not process.turn_count % TURNS_PER_HASH_UPDATE:
+            self._update_hash()
         on_event = self.on_event
         process.is_queued = True  # What becomes ready meanwhile has its turn later.
-        for _ in range(count):
-            if not ready or process.is_paused:
-                break
+        while count and ready and not process.is_paused:
+            count -= 1
             handle = ready.popleft()
             if handle._cancelled:
                 continue
@@ -313,11 +330,11 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
                 self._cancelled_timers -= 1
             if not timers:
                 return
-            self._now = max(self._now, timers[0][0])
+            self._now = when if (when := timers[0][0]) > self._now else self._now
             if self._now > self.time_max:
                 raise SimulationTimeUp(f"the virtual time limit was reached after {self._now:.3f} s")
         while timers and timers[0][0] <= self._now:
-            _when, _sequence, timer = heapq.heappop(timers)
+            timer = heapq.heappop(timers)[2]
             timer._scheduled = False  # type: ignore[attr-defined]
             if timer._cancelled:
                 self._cancelled_timers -= 1

@@ -11,6 +11,7 @@ The phases follow TigerBeetle's simulator. A run stops at the first violated inv
 from __future__ import annotations
 
 import contextlib
+import gc
 import random
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field, replace
@@ -202,8 +203,18 @@ def run_seed(options: RunOptions) -> RunResult:
     Raises:
         KeyError: there is no such ablation.
     """
-    if _needs(options, "standby"):
-        return _run_standby(options)
+    # A world runs without the collector. Enabled while the world is still referenced, it would traverse all of it in
+    # each generation before it could free anything.
+    collects_garbage = gc.isenabled()
+    gc.disable()
+    try:
+        return _run_standby(options) if _needs(options, "standby") else _run_cluster(options)
+    finally:
+        if collects_garbage:
+            gc.enable()
+
+
+def _run_cluster(options: RunOptions) -> RunResult:
     started_ns = perf_counter_ns()
     if _needs(options, "moves"):
         options = replace(options, brokers=max(options.brokers, MOVES_BROKERS_MIN))

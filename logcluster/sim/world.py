@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import gc
 import random
+import zlib
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol, TypeVar
@@ -33,6 +34,8 @@ Result = TypeVar("Result")
 
 CHECKPOINT_INTERVAL_MS: Final = 250
 START_TIMEOUT_MS: Final = 20_000
+SUMMED_SIZE_BYTES_MAX: Final = 256
+"""The sum of so many bytes stays below the modulus of Adler-32."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -288,7 +291,7 @@ class World:
 
     def _on_delivery(self, source: str, target: str, segment: bytes) -> None:
         # Not the bytes in their order: protobuf writes the entries of a map in an order of its own in each interpreter.
-        self.loop.note(f"{source}>{target} {len(segment)} {sum(segment)}".encode())
+        self.loop.note(f"{source}>{target} {len(segment)} {_byte_sum(segment)}".encode())
 
     def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         process = CURRENT_PROCESS.get(None) or self.loop.current
@@ -316,3 +319,13 @@ class World:
                 for task in tasks:
                     close_task(task)
         self.loop.close()
+
+
+def _byte_sum(data: bytes) -> int:
+    """`sum(data)`, but faster: the low half of an Adler-32 checksum is the sum of the bytes."""
+    if len(data) <= SUMMED_SIZE_BYTES_MAX:
+        return zlib.adler32(data, 0) & 0xFFFF
+    total = 0
+    for start in range(0, len(data), SUMMED_SIZE_BYTES_MAX):
+        total += zlib.adler32(data[start : start + SUMMED_SIZE_BYTES_MAX], 0) & 0xFFFF
+    return total
