@@ -74,6 +74,13 @@ class ChunkedMap(Mapping[int, V]):
         """The values, without a look-up for each."""
         return _Values(self)
 
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, ChunkedMap) and self._chunks == other._chunks:
+            return True
+        return super().__eq__(other)
+
+    __hash__ = None  # type: ignore[assignment]
+
     def __repr__(self) -> str:
         return f"ChunkedMap({dict(self.items())})"
 
