@@ -45,6 +45,7 @@ from logcluster.storage.log_history import LogHistory
 from logcluster.storage.log_read import find_aborted
 from logcluster.storage.log_reader import NOT_THE_DISK
 from logcluster.storage.log_retention import facts_of
+from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.segment import Segment
 from logcluster.storage.tail_cache import LogTail
 
@@ -57,6 +58,8 @@ DAMAGE: Final = (CorruptMessage, InvalidRecord)
 """What reading the records of a damaged batch raises: brokers let no such batch in."""
 SYNC_SIZE_BYTES: Final = 8 << 20
 """Written bytes are synced in such pieces, so that other syncs never wait for a whole segment."""
+STALE_SNAPSHOTS_MAX: Final = 100
+"""Older versions left a producer snapshot for each merged segment. One turn removes only so many of those."""
 
 
 class Turn(Enum):
@@ -117,7 +120,7 @@ class CompactionRequest:
 class LogCompaction:
     """The compaction of one log. It starts passes, one at a time, and keeps the results of earlier ones."""
 
-    __slots__ = ("_files", "_health", "_history", "_memory", "_tail")
+    __slots__ = ("_files", "_health", "_history", "_memory", "_snapshots", "_tail")
 
     def __init__(
         self,
@@ -126,8 +129,11 @@ class LogCompaction:
         files: LogFiles,
         history: LogHistory,
         health: LogHealth,
+        *,
         tail: LogTail,
+        snapshots: ProducerSnapshots,
     ) -> None:
+        self._snapshots = snapshots
         self._tail = tail
         self._files = files
         self._history = history
@@ -180,7 +186,9 @@ class LogCompaction:
             key_map_bytes_max=key_map_bytes_max,
             now_ms=now_ms,
         )
-        return CompactionPass(request, self._files, self._history, self._health, self._memory, tail=self._tail)
+        return CompactionPass(
+            request, self._files, self._history, self._health, self._memory, tail=self._tail, snapshots=self._snapshots
+        )
 
     def truncate(self, offset: int) -> None:
         """The log is about to be cut at `offset`; durable. Failures are `OSError`."""
@@ -204,7 +212,9 @@ class CompactionPass:
         memory: CompactionMemory,
         *,
         tail: LogTail,
+        snapshots: ProducerSnapshots,
     ) -> None:
+        self._snapshots = snapshots
         self._tail = tail
         plan = request.plan
         self.plan = plan
@@ -345,6 +355,9 @@ class CompactionPass:
             self._files.prepare_swap(old, new, temporary)
             yield Turn.OWNER
             self._check_current(old)
+            # Only a snapshot at the start of a segment can stand in for deleted batches. The others just save a replay.
+            count_max = len(old) + STALE_SNAPSHOTS_MAX
+            self._snapshots.remove_between(old[0].base_offset, old[-1].next_offset, count_max=count_max)
         except (_Abandoned, CorruptLog, OSError):
             self._files.discard(new, temporary)
             raise

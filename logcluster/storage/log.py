@@ -91,7 +91,9 @@ class PartitionLog:
         self.transactions = TransactionLookup(self._segments, self._history, self._reader)
         self._tail = tail = LogTail(tail_cache, size_bytes_max=config.tail_cache_bytes_max)
         self._snapshots = recovered.snapshots
-        self.compaction = LogCompaction(filesystem, self.directory, self.files, self._history, self._health, tail)
+        self.compaction = LogCompaction(
+            filesystem, self.directory, self.files, self._history, self._health, tail=tail, snapshots=self._snapshots
+        )
 
     @classmethod
     def open(

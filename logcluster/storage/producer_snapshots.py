@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import struct
 import zlib
-from bisect import insort
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
@@ -94,6 +94,14 @@ class ProducerSnapshots:
     def remove_below(self, offset: int) -> bool:
         """Remove snapshots below `offset`, except the newest snapshot of all; returns whether there were any."""
         return self._remove([taken for taken in self.offsets()[:-1] if taken < offset])
+
+    def remove_between(self, start_offset: int, end_offset: int, *, count_max: int) -> None:
+        """Remove the oldest snapshots that lie strictly between two offsets."""
+        first, end = bisect_right(self._offsets, start_offset), bisect_left(self._offsets, end_offset)
+        for offset in self._offsets[first : min(end, first + count_max)]:
+            with suppress(FileNotFoundError):
+                self._filesystem.remove(join(self._directory, _name(offset)))
+            del self._offsets[first]
 
     def _read(self, offset: int) -> bytes | None:
         data = read_whole(self._filesystem, join(self._directory, _name(offset)))

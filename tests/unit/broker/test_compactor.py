@@ -144,6 +144,23 @@ async def test_logs_are_compacted_whose_topics_ask_for_it() -> None:
     assert host.compactor.pass_count == 2, "nothing new came"
 
 
+async def test_producer_snapshots_go_with_the_segments_that_are_merged() -> None:
+    """Each roll writes one, and retention never deletes a segment of a log that is only compacted."""
+    host = Host("compact")
+    log = host.partitions[0].log
+    written: set[int] = set()
+    for _ in range(4):
+        host.append(log, 100)
+        for offset in {segment.base_offset for segment in log.files.segments.segments} - written:
+            log.write_producer_snapshot(offset, b"state")
+            written.add(offset)
+        await host.compactor.compact_all()
+    starts = [segment.base_offset for segment in log.files.segments.segments]
+    assert len(starts) < len(written) // 2
+    assert log.producer_snapshot_offsets() == starts
+    assert [log.latest_producer_snapshot(offset) for offset in starts] == [(offset, b"state") for offset in starts]
+
+
 async def test_tombstones_stay_while_a_replica_is_out_of_sync() -> None:
     """It may hold what they delete, and would show it when it leads."""
 
