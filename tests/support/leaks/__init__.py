@@ -1,0 +1,1 @@
+"""Shared code of the tests that look for leaks."""
