@@ -15,6 +15,7 @@ from logcluster.devcluster.layout import Settings
 ROOT: Final = Path(__file__).resolve().parent.parent
 FIRST_RELEASE: Final = "4217792"
 """It knows feature level 1 and says nothing of levels."""
+SECOND_RELEASE: Final = "0bff31b1"
 PACKAGES: Final = ("logcluster", "chaos")
 
 
@@ -61,6 +62,8 @@ def unpack(files: tarfile.TarFile, folder: Path) -> None:
 
 def for_release(settings: Settings, commit: str = FIRST_RELEASE) -> Settings:
     """The settings of nodes that run a release, without those that it does not know."""
+    if not commit.startswith((FIRST_RELEASE, SECOND_RELEASE)):
+        return settings
     unknown = {"listeners": ["amqp_port", "mqtt_port", "sqs_port"]}
     if commit.startswith(FIRST_RELEASE):
         unknown = {"listeners": [*unknown["listeners"], "kafka_port"], "security": ["secret_file"]}

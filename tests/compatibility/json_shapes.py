@@ -1,19 +1,26 @@
 """Which fields the commands' JSON has, found by running each of them once against a small cluster of real brokers.
 
 Run as a program, it prints them as `scripts/record-release` keeps them; the installed `logcluster` package is the one
-that runs. The commands are those whose output scripts read.
+that runs. The commands are those whose output scripts read. Always run it as a program, because it forks.
 """
 
 from __future__ import annotations
 
+import gc
+import importlib
 import json
 import os
+import pkgutil
 import re
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import chdir
+from pathlib import Path
 from typing import Any
+
+from logcluster.__main__ import main
 
 STEPS: tuple[tuple[str, str, str], ...] = (
     # what is recorded, arguments, standard input
@@ -97,36 +104,172 @@ LATER_STEPS: tuple[tuple[str, str, str], ...] = (
     ("user ls", "user ls", ""),
     ("user describe", "user describe admin", ""),
 )
+FILES = {
+    "order.avsc": '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}',
+    "cluster.yaml": "topics: {applied: {partitions: 1, replication_factor: 1}}",
+    "definitions.json": '{"exchanges": [{"name": "imported", "vhost": "/", "type": "fanout", "durable": true}]}',
+}
+DEVICES = """
+import sys, pika, paho.mqtt.client as mqtt
+
+device = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, "lamp", clean_session=False)
+device.connect("127.0.0.1", int(sys.argv[1]) + 5)
+device.loop_start()
+device.subscribe("lamps/#", 1)
+device.publish("lamps/1", "on", qos=1, retain=True).wait_for_publish(60)
+connection = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", int(sys.argv[1]) + 4, heartbeat=0))
+print(flush=True)
+sys.stdin.read()
+"""
+"""Keeps an MQTT session and an AMQP connection open until its standard input ends."""
+LEVEL_3_STEPS: tuple[tuple[str, str], ...] = (
+    # The commands that came with 0.13.0, and their other arguments. They run before there are users.
+    ("amqp vhost create", "shop"),
+    ("amqp vhost ls", ""),
+    ("amqp vhost delete", "shop --yes"),
+    ("amqp exchange declare", "events --type topic"),
+    ("amqp exchange ls", ""),
+    ("amqp queue declare", "invoices --arg x-max-length=10"),
+    ("amqp bind", "events invoices --key order.*"),
+    ("amqp bindings", ""),
+    ("amqp queue ls", ""),
+    ("amqp queue describe", "invoices"),
+    ("amqp queue purge", "invoices --yes"),
+    ("amqp connections", ""),
+    ("amqp export", ""),
+    ("amqp import", "definitions.json"),
+    ("amqp unbind", "events invoices --key order.*"),
+    ("amqp queue delete", "invoices --yes"),
+    ("amqp exchange delete", "events --yes"),
+    ("mqtt session ls", ""),
+    ("mqtt session describe", "lamp"),
+    ("mqtt retained ls", ""),
+    ("mqtt retained delete", "lamps/# --yes"),
+    ("mqtt session delete", "lamp --yes"),
+    ("schema register", "orders-value order.avsc"),
+    ("schema ls", ""),
+    ("schema show", "orders-value"),
+    ("schema check", "orders-value order.avsc"),
+    ("schema compatibility", "orders-value"),
+    ("schema mode", "orders-value"),
+    ("schema export", ""),
+    ("schema rm", "orders-value --yes"),
+    ("apply", "--file cluster.yaml"),
+    ("schedule create", "yearly --cron @yearly --topic applied --key k --value v --header a=b"),
+    ("schedule describe", "yearly"),
+    ("schedule ls --recurring", "applied"),
+    ("schedule delete", "yearly"),
+    ("config set", "amqp.channels_max=99"),
+    ("config show", "amqp.channels_max"),
+    ("config unset", "amqp.channels_max"),
+    ("profile create", "east --bootstrap east.example.com:7070"),
+    ("profile set", "east --user shop"),
+    ("profile ls", ""),
+    ("profile show", "east"),
+    ("profile use", "east"),
+    ("profile rm", "east"),
+    ("node status", "--config dev/node-0/node.toml"),
+    ("cluster rebalance", "--dry-run"),
+    ("backup create", "backup --topic applied"),
+    ("backup ls", "backup"),
+    ("backup verify", "backup"),
+    ("backup restore", "backup --topic applied=restored"),
+    ("backup prune", "backup --keep 1 --yes"),
+    ("topic empty", "restored --yes"),
+)
+SECOND_CLUSTER = """
+import asyncio, sys, logcluster.testing
+
+async def main():
+    async with logcluster.testing.Cluster(brokers=1) as cluster:
+        await cluster.add()
+        print(cluster.bootstrap, flush=True)
+        await asyncio.to_thread(sys.stdin.read)
+
+asyncio.run(main())
+"""
+"""Runs two brokers until its standard input ends."""
+SECOND_CLUSTER_STEPS: tuple[tuple[str, str], ...] = (
+    ("broker decommission", "1 --dry-run"),
+    ("standby follow", "--source {source} --topics applied --once"),
+    ("standby status", ""),
+    ("standby promote", "--force --yes"),
+    ("partition move", "applied 0 --to 0,1 --dry-run"),
+)
+AS_NODE = "--user __node --password-file dev/cluster.secret"
+KEY_STEPS: tuple[tuple[str, str], ...] = (("user key create", f"admin {AS_NODE}"), ("user key ls", f"admin {AS_NODE}"))
+STOPPED_STEPS: tuple[tuple[str, str], ...] = (
+    ("cluster quorum inspect", "dev/node-0/data"),
+    ("debug verify-log", "dev/node-0/data"),
+)
+
+
+def run(arguments: str, standard_input: str = "", *, fails: bool = False) -> str:
+    """The output of a command. It runs in a fork, because importing takes far longer than most commands."""
+    with tempfile.TemporaryFile() as source, tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
+        source.write(standard_input.encode())
+        source.seek(0)
+        if (pid := os.fork()) == 0:
+            code = 1
+            try:
+                for number, file in enumerate((source, output, errors)):
+                    os.dup2(file.fileno(), number)
+                sys.argv = ["logcluster", *arguments.split(), "-o", "json"]
+                main()
+                code = 0
+            except SystemExit as stop:
+                code = int(stop.code or 0)
+            finally:
+                sys.stdout.flush()
+                os._exit(code)
+        has_failed = os.waitpid(pid, 0)[1] != 0
+        output.seek(0)
+        errors.seek(0)
+        assert has_failed == fails, f"{arguments}: {errors.read().decode()}{output.read().decode()}"
+        return (errors if fails else output).read().decode()
+
+
+def start(program: str, *arguments: str) -> subprocess.Popen[str]:
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, *arguments]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
 def collect(port: int) -> dict[str, dict[str, list[str]]]:
     """Fields of every step, by dotted path, each with the JSON types it had."""
-    with tempfile.TemporaryDirectory(prefix="logcluster-shapes-") as directory:
-        environment = {
-            **os.environ,
-            "LOGCLUSTER_DEV_DIR": directory,
-            "LOGCLUSTER_BOOTSTRAP": f"127.0.0.1:{port}",
-            "NO_COLOR": "1",
-        }
+    for package in map(importlib.import_module, ("logcluster.cli", "logcluster.client", "logcluster.rpc")):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+            importlib.import_module(module.name)
+    gc.freeze()  # or each fork would scan and copy all of it
+    found: dict[str, dict[str, list[str]]] = {}
 
-        def run(arguments: str, standard_input: str = "") -> str:
-            finished = subprocess.run(
-                [sys.executable, "-m", "logcluster", *arguments.split(), "-o", "json"],
-                input=standard_input,
-                capture_output=True,
-                text=True,
-                env=environment,
-                check=False,
-            )
-            return finished.stdout if finished.returncode == 0 else finished.stderr
+    def record(steps: tuple[tuple[str, str], ...], options: str = "") -> None:
+        for name, arguments in steps:
+            found[name] = shape(run(f"{name} {arguments.format(source=f'127.0.0.1:{port}')} {options}"))
 
+    with tempfile.TemporaryDirectory(prefix="logcluster-shapes-") as directory, chdir(directory):
+        os.environ.update(
+            LOGCLUSTER_DEV_DIR=f"{directory}/dev",
+            LOGCLUSTER_PROFILES_FILE=f"{directory}/profiles.toml",
+            LOGCLUSTER_BOOTSTRAP=f"127.0.0.1:{port}",
+            LOGCLUSTER_REGISTRY_URL=f"http://127.0.0.1:{port + 7}",
+            NO_COLOR="1",
+        )
+        for name, text in FILES.items():
+            Path(name).write_text(text, encoding="utf-8")
         try:
-            found = {"dev up": shape(run(f"dev up -n 1 --port {port} --detach"))}
-            found.update({name: shape(run(arguments, text)) for name, arguments, text in STEPS})
-            subprocess.run([sys.executable, "-c", WORK], env=environment, check=True)
+            found["dev up"] = shape(run(f"dev up -n 1 --port {port} --detach"))
+            for name, arguments, text in STEPS:
+                found[name] = shape(run(arguments, text, fails=name == "an error"))
+            with start(DEVICES, str(port)) as devices, start(SECOND_CLUSTER) as second:
+                assert devices.stdout.readline(), "the devices did not connect"
+                record(LEVEL_3_STEPS)
+                record(SECOND_CLUSTER_STEPS, f"--bootstrap {second.stdout.readline()}")
+            subprocess.run([sys.executable, "-c", WORK], check=True)
             found.update({name: shape(run(arguments, text)) for name, arguments, text in LATER_STEPS})
+            record(KEY_STEPS)
         finally:
             found["dev down"] = shape(run("dev down"))
+        record(STOPPED_STEPS)
     return found
 
 

@@ -15,12 +15,26 @@ import re
 import sys
 from enum import Enum
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
-MODULES = ("logcluster", "logcluster.codecs", "logcluster.sync", "logcluster.testing", "logcluster.tracing")
-MADE_BY_USERS = {"Tls", "TopicPartition", "Cluster"}
+MODULES = (
+    "logcluster",
+    "logcluster.codecs",
+    "logcluster.schemas",
+    "logcluster.sync",
+    "logcluster.testing",
+    "logcluster.testing.plugin",
+    "logcluster.tracing",
+    "logcluster.worker",
+)
+MADE_BY_USERS = {
+    *("Tls", "TopicPartition", "Acl", "QuotaKey"),
+    *("Exchange", "NamedQueue", "Binding", "Cluster", "InProcessCluster", "CodecContext"),
+    *("Avro", "JsonSchema", "Protobuf", "Reference", "Schema", "SchemaRegistry"),
+}
 """Whose constructor is public; everything else is made by a method."""
-INTERNAL = {"Batch", "LoopThread", "NodeProcesses"}
+INTERNAL = {"Batch", "LoopThread", "NodeProcesses", "sharing", "pytest_configure", "pytest_runtest_call"}
 """Reachable from public objects without being offered: no document names them."""
 EVENT_PAGES = ("docs/reference/events.md", "docs/logs.md")
 """The second is its location in 0.1.0 and 0.2.0."""
@@ -36,7 +50,9 @@ def collect(root: Path) -> dict[str, Any]:
         "node_settings": node_settings(),
         "topic_settings": topic_settings(),
         "group_settings": group_settings(),
-        "metrics": metrics(),
+        "metrics": metrics() | application_metrics(),
+        "environment": environment_variables(root),
+        "routes": routes(),
         "events": events(next(page for name in EVENT_PAGES if (page := root / name).exists())),
     }
 
@@ -145,10 +161,12 @@ def error_types() -> dict[str, Any]:
     """The error tree: numbers, flags and what each can be caught as."""
     import logcluster
 
+    offered = {name: getattr(logcluster, name) for name in dir(logcluster)}
+    for module in map(importlib.import_module, MODULES[1:]):
+        offered.update({f"{module.__name__}.{name}": getattr(module, name) for name in getattr(module, "__all__", ())})
     found = {}
-    for name in dir(logcluster):
-        value = getattr(logcluster, name)
-        if isinstance(value, type) and issubclass(value, logcluster.LogClusterError):
+    for name, value in offered.items():
+        if isinstance(value, type) and issubclass(value, BaseException):
             caught_as = [base.__name__ for base in value.__mro__[1:] if issubclass(base, BaseException)]
             flags = {
                 flag: getattr(value, flag)
@@ -176,7 +194,9 @@ def commands() -> dict[str, Any]:
             if parameter.param_type_name == "argument":
                 found[path]["arguments"].append([parameter.name, bool(parameter.required), parameter.nargs])
                 continue
+            variables = parameter.envvar or []
             description = {
+                "variables": [variables] if isinstance(variables, str) else list(variables),
                 "takes_value": not getattr(parameter, "is_flag", False),
                 "repeatable": bool(getattr(parameter, "multiple", False)),
                 "choices": choices(parameter),
@@ -205,7 +225,7 @@ def exit_codes() -> dict[str, int]:
     return {code.name: int(code) for code in ExitCode}
 
 
-# -- settings, metrics, events -----------------------------------------------------------------------------------------
+# -- settings, metrics, routes, events ---------------------------------------------------------------------------------
 
 
 def node_settings() -> dict[str, Any]:
@@ -248,6 +268,42 @@ def metrics() -> dict[str, Any]:
         if isinstance(definition, catalogue.Definition)
     ]
     return {item.name: {"kind": item.kind, "labels": list(item.labels)} for item in definitions}
+
+
+def application_metrics() -> dict[str, Any]:
+    """The same of `logcluster worker` and `logcluster standby follow`, which the catalogue does not have."""
+    from prometheus_client.parser import text_string_to_metric_families
+
+    from logcluster.apps.worker.status import JobCounts
+    from logcluster.cli.standby.watch import FollowerWatch
+    from logcluster.cli.worker.metrics import exposition
+
+    follower = SimpleNamespace(_status=SimpleNamespace(problem=None, lag_records=0, cut_time_ms=0))
+    text = exposition("group", [], JobCounts(), {}) + FollowerWatch.metrics(follower)[2]
+    return {
+        family.name: {"kind": family.type, "labels": sorted({label for one in family.samples for label in one.labels})}
+        for family in text_string_to_metric_families(text.decode())
+    }
+
+
+def environment_variables(root: Path) -> dict[str, None]:
+    """Those that the reference names."""
+    pages = (root / "docs" / "reference").glob("*.md")
+    return {name: None for page in pages for name in re.findall(r"\bLOGCLUSTER_[A-Z_]+\b", page.read_text("utf-8"))}
+
+
+def routes() -> dict[str, None]:
+    """`APPLICATION METHOD PATH` of the console and the schema registry. Parameters have a type but no name."""
+    import logcluster
+    from logcluster.apps.console.app import create_app
+    from logcluster.apps.console.options import ConsoleOptions
+    from logcluster.apps.schema_registry.routes import ROUTES
+
+    found = [f"registry {method} /{path}" for path, handlers in ROUTES.items() for method in handlers]
+    for route in create_app(logcluster.connect, ConsoleOptions())._app.routes:
+        path = re.sub(r"\{\w+", "{", route.path)
+        found += [f"console {method} {path}" for method in getattr(route, "methods", {"GET"}) - {"HEAD"}]
+    return dict.fromkeys(found)
 
 
 def events(document: Path) -> dict[str, Any]:

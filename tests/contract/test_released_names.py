@@ -18,6 +18,9 @@ from typing import Any
 import pytest
 from compatibility import public_names
 from compatibility.recorded_releases import RELEASES, Release
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+
+from logcluster.wire.gen.logcluster.internal.v1 import records_pb2
 
 ROOT = Path(__file__).resolve().parents[2]
 POSITIONAL = {"POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"}
@@ -110,6 +113,8 @@ def command_changes(was: dict[str, Any], now: dict[str, Any]) -> list[str]:
             found.append(f"{flag} is used otherwise")
         elif option_now["choices"] and not set(option["choices"]) <= set(option_now["choices"]):
             found.append(f"{flag} takes fewer values")
+        elif not set(option.get("variables", ())) <= set(option_now.get("variables", ())):
+            found.append(f"{flag} was also read from {option['variables']}")
     for place, (name, is_required, count) in enumerate(was["arguments"]):
         if place >= len(now["arguments"]):
             found.append(f"argument {name} is gone")
@@ -147,6 +152,8 @@ CHANGES = {
     "group_settings": lambda _was, _now: [],
     "metrics": label_changes,
     "events": event_changes,
+    "environment": lambda _was, _now: [],
+    "routes": lambda _was, _now: [],
 }
 
 
@@ -168,6 +175,33 @@ def test_every_released_setting_takes_its_old_default(release: Release) -> None:
     validate_overrides(names["topic_settings"], feature_level=release.feature_level)
     # The first release had none.
     check_overrides(GROUP_CONFIG_KEYS, "group", names.get("group_settings", {}), feature_level=release.feature_level)
+
+
+def test_nothing_is_added_to_a_released_feature_level() -> None:
+    """A node of the release accepts that level, and could not read the addition. Raise `FEATURE_LEVEL_MAX`."""
+    from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+    from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+    from logcluster.core.metadata.topic_config import CONFIG_KEYS
+
+    release = RELEASES[-1]
+    names = release.read("names.json")
+    added = [
+        name
+        for kind, keys in (("topic_settings", CONFIG_KEYS), ("group_settings", GROUP_CONFIG_KEYS))
+        for name, key in keys.items()
+        if name not in names[kind] and key.feature_level <= release.feature_level
+    ]
+    if release.feature_level == FEATURE_LEVEL_MAX:
+        files = FileDescriptorSet.FromString((release.folder / "proto.binpb").read_bytes()).file
+        (before,) = [file for file in files if file.name == records_pb2.DESCRIPTOR.name]
+        now = FileDescriptorProto.FromString(records_pb2.DESCRIPTOR.serialized_pb)
+        added += sorted(field_names(now) - field_names(before))
+
+    assert added == []
+
+
+def field_names(file: FileDescriptorProto) -> set[str]:
+    return {f"{message.name}.{field.name}" for message in file.message_type for field in message.field}
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
@@ -208,10 +242,20 @@ def _at(names: dict[str, Any], *path: str | int) -> Any:
         (("topic_settings",), "retention.ms", None),
         (("metrics", "logcluster_build_info"), "labels", []),
         (("events", "broker_fenced"), "fields", []),
+        (("python",), "logcluster.worker.producer", None),
+        (("python",), "logcluster.testing.plugin.logcluster_cluster", None),
+        (("python", "class Avro"), "constructor", []),
+        (("errors",), "logcluster.schemas.SchemaNotFound", None),
+        (("commands", "logcluster console", "flags", "--port"), "variables", []),
+        (("metrics", "logcluster_worker_jobs"), "labels", ["group"]),
+        (("metrics",), "logcluster_standby_follower_lag_seconds", None),
+        (("environment",), "LOGCLUSTER_PROFILE", None),
+        (("routes",), "console GET /topics/{}", None),
+        (("routes",), "registry POST /subjects/SUBJECT/versions", None),
     ],
 )
 def test_a_broken_promise_is_seen(path: tuple[str | int, ...], name: str | int, value: object) -> None:
-    before = RELEASES[0].read("names.json")
+    before = RELEASES[-1].read("names.json")
     assert broken(before, before) == []
     changed = copy.deepcopy(before)
     place = _at(changed, *path)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import subprocess
+import sys
 import tarfile
 import time
 from pathlib import Path
 
 import pytest
-from compatibility import json_shapes, stored_data, stored_state
+from compatibility import json_shapes, stored_data, stored_moves, stored_state
 from compatibility.recorded_releases import RELEASES, Release
 
 from chaos.releases import unpack
@@ -20,6 +23,7 @@ from logcluster.testing import Cluster
 
 DATA = [(release, end) for release in RELEASES for end in ("stopped", "killed")]
 STATE = [(release, end) for release, end in DATA if release.feature_level >= 2]
+MOVES = [(release, end) for release, end in DATA if release.feature_level >= 3]
 FOREVER_MS = 2**53
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
@@ -34,6 +38,7 @@ def cluster_on(archive_path: Path, directory: Path, cluster_id: str) -> Cluster:
     return cluster
 
 
+@pytest.mark.small
 @pytest.mark.parametrize(("release", "end"), DATA, ids=str)
 async def test_data_of_a_release_opens_whole(release: Release, end: str, tmp_path: Path) -> None:
     expected = release.read(f"data-{end}.json")
@@ -50,6 +55,7 @@ async def test_data_of_a_release_opens_whole(release: Release, end: str, tmp_pat
         assert record.offset == offsets[record.partition], "the group goes on where it stopped"
 
 
+@pytest.mark.small
 @pytest.mark.parametrize(("release", "end"), STATE, ids=str)
 async def test_unfinished_work_of_a_release_continues(release: Release, end: str, tmp_path: Path) -> None:
     expected = release.read(f"state-{end}.json")
@@ -115,10 +121,33 @@ async def check_schedules(client: Client, due_ms: dict[str, int]) -> None:
     assert await stored_state.values(client, "reminders") == [name for name in due_ms if name not in waiting]
 
 
+@pytest.mark.small
+@pytest.mark.parametrize(("release", "end"), MOVES, ids=str)
+async def test_a_decommission_of_a_release_continues(release: Release, end: str, tmp_path: Path) -> None:
+    with tarfile.open(release.folder / f"moves-{end}.tar.gz") as archive:
+        unpack(archive, tmp_path)
+    cluster = Cluster(brokers=1, directory=tmp_path)
+    cluster.cluster_id = stored_moves.CLUSTER_ID
+
+    async with cluster, cluster.client() as client, asyncio.timeout(120):
+        await cluster.add()
+        assert await stored_moves.read(client) == release.read(f"moves-{end}.json")
+        await client.admin.throttle_moves(10**9)
+        while not cluster.node(1).is_decommissioned:
+            await asyncio.sleep(0.1)
+        assert [*(await client.admin.describe_topic("moving")).partitions[0].replicas] == [0]
+        async with client.consumer("moving", start="earliest", until="end") as consumer:
+            assert [record.value async for record in consumer] == stored_moves.VALUES
+
+
 @pytest.fixture(scope="module")
 def shapes() -> dict[str, dict[str, list[str]]]:
     (ports,) = free_ports(1, SystemEntropy().stream("ports"))
-    return json_shapes.collect(ports.grpc)
+    finished = subprocess.run(
+        [sys.executable, json_shapes.__file__, str(ports.grpc)], capture_output=True, text=True, check=False
+    )
+    assert finished.returncode == 0, finished.stderr
+    return json.loads(finished.stdout)
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)

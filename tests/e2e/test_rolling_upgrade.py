@@ -42,13 +42,16 @@ GROUP_SETTINGS = {"queue.delivery.count.limit": "3"}
 READY_TIMEOUT_MS = 180_000
 SNAPSHOTS = {"quorum": {"snapshot_interval_entries": 10, "trailing_entries": 0}}
 """A node that was away for a few entries gets a snapshot, of whichever version leads."""
+BELOW_THIS_LEVEL = [release for release in RELEASES if release.feature_level < FEATURE_LEVEL_MAX]
 
 
-@pytest.fixture(
-    scope="module",
-    params=[*(pytest.param(older, marks=pytest.mark.long) for older in RELEASES[:-1]), RELEASES[-1]],
-    ids=str,
-)
+def cases(releases: list[Release]) -> list[Any]:
+    """All are long, except the newest release and the newest one whose upgrade raises the feature level."""
+    newest = (RELEASES[-1], BELOW_THIS_LEVEL[-1])
+    return [pytest.param(one, marks=() if one in newest else pytest.mark.long, id=str(one)) for one in releases]
+
+
+@pytest.fixture(scope="module", params=cases(RELEASES))
 def recorded(request: pytest.FixtureRequest) -> Release:
     return request.param
 
@@ -210,9 +213,12 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(recorded: Release, 
                 await client.admin.alter_topic(TOPIC, {"retention.ms": 10**9, **defaults_above(CONFIG_KEYS, level)})
                 await client.admin.alter_group_config("workers", set=GROUP_SETTINGS)
                 await traffic.has_moved_on()
-                await cluster.stop(1)
-                with version(release), pytest.raises(NotReady, match=r"newer than this program|too old for"):
-                    await cluster.start(1)
+                if level < FEATURE_LEVEL_MAX:
+                    await cluster.stop(1)
+                    with version(release), pytest.raises(NotReady, match=r"newer than this program|too old for"):
+                        await cluster.start(1)
+                else:
+                    await replace(cluster, 1, release)
                 await traffic.has_moved_on()
                 await replace(cluster, 1, ROOT)
             assert all(cluster.state(broker_id) is ProcessState.RUNNING for broker_id in cluster.broker_ids)
@@ -228,6 +234,7 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(recorded: Release, 
         await cluster.__aexit__(None, None, None)
 
 
+@pytest.mark.parametrize("recorded", cases(BELOW_THIS_LEVEL), indirect=True)
 async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(recorded: Release, release: Path) -> None:
     """It is no voter, so it never sees an entry that would stop it: the refusal has to."""
     async with (
