@@ -1,4 +1,5 @@
-"""`scripts/test --full`: every test of the project, in parts that can be run on different days and machines.
+"""What `scripts/test` runs beyond its fixed steps.
 
-`plan` lists the parts, `execution` runs them, `ledger` records their results, and `summary` reports them.
+`changed` finds the tests of a change. For `--full` and `--campaign`, `plan` lists all parts, `share` draws those of
+one commit, `execution` runs them, `ledger` records their results, and `summary` reports them.
 """

@@ -1,4 +1,4 @@
-"""The options of `scripts/test --full`."""
+"""The options of `scripts/test --full` and `scripts/test --campaign`."""
 
 from __future__ import annotations
 
@@ -14,24 +14,28 @@ from pathlib import Path
 
 from evidence import summary
 from evidence.execution import LOGS, Runner
-from evidence.ledger import LEDGER, Ledger, Refused, identify
-from evidence.part import PRODUCT, Part
+from evidence.git import Refused
+from evidence.ledger import LEDGER, Ledger, require_committed
+from evidence.part import Part
 
 Planner = Callable[[Path, str], Sequence[Part]]
-"""Takes the checkout and the hash of the product."""
+"""Takes the checkout and the hash of the commit."""
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="scripts/test --full",
-        description=f"Run the parts of the full test that have no result in {LEDGER}. Logs are in {LOGS}.",
-        epilog="Exit status, for the whole plan: 0 complete, 1 failed, 2 refused, 3 incomplete.",
+        prog="scripts/test",
+        description=f"Run the parts that have no result for this commit in {LEDGER}. Logs are in {LOGS}.",
+        epilog="Exit status, for the whole plan: 0 no failure, 1 failed, 2 refused, 3 the full test is incomplete.",
     )
+    plan = parser.add_mutually_exclusive_group(required=True)
+    plan.add_argument("--full", action="store_true", help="the fixed parts and this commit's share; two hours at most")
+    plan.add_argument("--campaign", action="store_true", help="all parts, starting with the least recently run")
     parser.add_argument("patterns", nargs="*", metavar="PATTERN", help="groups or parts, such as fuzz or 'sim/mqtt-*'")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--list", action="store_true", help="print the parts and their commands")
     mode.add_argument("--status", action="store_true", help="print the state of each part")
-    mode.add_argument("--table", action="store_true", help="print the evidence table in Markdown")
+    mode.add_argument("--table", action="store_true", help="print the results in Markdown")
     parser.add_argument("--minutes", type=float, default=math.inf, help="start only parts that should end in this time")
     parser.add_argument("--jobs", type=int, default=2, help="single-core parts to run at a time (default: 2)")
     parser.add_argument(
@@ -40,7 +44,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def main(root: Path, planner: Planner) -> int:
+def main(root: Path, *, full: Planner, campaign: Planner) -> int:
     """Returns the exit status."""
     parser = _parser()
     asked = parser.parse_intermixed_args()
@@ -50,7 +54,7 @@ def main(root: Path, planner: Planner) -> int:
         with ExitStack() as stack:
             if not (asked.list or asked.status or asked.table):
                 _lock(root, stack)
-            return _perform(root, planner, asked)
+            return _perform(root, campaign if asked.campaign else full, asked)
     except Refused as error:
         print(f"error: {error}", file=sys.stderr)
         return 2
@@ -61,7 +65,7 @@ def _lock(root: Path, stack: ExitStack) -> None:
     try:
         fcntl.flock(stack.enter_context((root / LOGS / "lock").open("w")), fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise Refused("the full test is already running in this checkout") from None
+        raise Refused("the full test or the campaign is already running in this checkout") from None
 
 
 def _select(plan: Sequence[Part], patterns: Sequence[str]) -> list[Part]:
@@ -69,32 +73,31 @@ def _select(plan: Sequence[Part], patterns: Sequence[str]) -> list[Part]:
     for pattern in patterns or ["*"]:
         found = {part.name: part for part in plan if pattern == part.group or fnmatchcase(part.name, pattern)}
         if not found:
-            raise Refused(f"no part matches {pattern!r}; --status shows all parts")
+            raise Refused(f"no part matches {pattern!r}; --status shows the parts, and --campaign has all of them")
         chosen |= found
     return list(chosen.values())
 
 
 def _perform(root: Path, planner: Planner, asked: argparse.Namespace) -> int:
-    identity = identify(root)
-    plan = planner(root, identity.digest(PRODUCT))
-    chosen = _select(plan, asked.patterns)
+    ledger = Ledger(root)
+    plan = planner(root, ledger.commit)
+    chosen = _select(ledger.most_needed_first(plan) if asked.campaign else plan, asked.patterns)
     if asked.list:
         for part in chosen:
             print(f"{part.name}: {' && '.join(shlex.join(step.command) for step in part.steps)}")
         return 0
-    identity.require_committed()
-    ledger = Ledger(root, identity, plan)
-    if ledger.stale_count:
-        print(f"The code has changed: {ledger.stale_count} earlier results no longer count.", file=sys.stderr)
     if asked.status:
         print("\n".join(summary.line(part, ledger) for part in chosen))
-    elif not asked.table:
+    elif asked.table:
+        print((summary.campaign_table if asked.campaign else summary.full_table)(chosen, ledger), end="\n\n")
+    else:
+        require_committed(root)
         due = {"pending", "skipped", *(("failed", "partial") if asked.retry else ())}
         runner = Runner(root, ledger, jobs=asked.jobs)
         runner.run([part for part in chosen if ledger.state(part.name) in due], minutes=asked.minutes)
         if runner.signals:
             print("Interrupted. Run the command again to continue.", file=sys.stderr)
             return 128 + runner.signals[0]
-    status, sentence = summary.verdict(plan, ledger)
-    print(summary.table(plan, ledger) if asked.table else sentence)
+    status, text = summary.verdict(plan, ledger, is_open_ended=asked.campaign)
+    print(text)
     return status

@@ -13,13 +13,15 @@ import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
 import psutil
 
 from evidence import summary
-from evidence.ledger import Ledger, Refused, Result, State, identify
+from evidence.git import Refused
+from evidence.ledger import Ledger, Result, State, require_committed, tested_commit
 from evidence.part import SCRATCH, Part
 
 LOGS: Final = "build/evidence"
@@ -39,8 +41,8 @@ def _children(*, recursive: bool) -> list[Any]:
 class Attempt:
     """One run of a part."""
 
-    def __init__(self, part: Part, root: Path) -> None:
-        self.part, self._root = part, root
+    def __init__(self, part: Part, root: Path, *, is_in_turn: bool) -> None:
+        self.part, self._root, self.is_in_turn = part, root, is_in_turn
         self.log = root / LOGS / f"{part.name}.log"
         self.log.parent.mkdir(parents=True, exist_ok=True)
         if self.log.exists():
@@ -114,13 +116,12 @@ class Runner:
 
     def run(self, parts: Sequence[Part], *, minutes: float) -> None:
         """Run, in order, the parts whose estimates fit into the remaining time. An interrupted part is not recorded."""
-        waiting, end_s = list(parts), time.perf_counter() + 60 * minutes
+        waiting, began_s = list(parts), time.perf_counter()
+        end_s = began_s + 60 * minutes
         try:
             while (waiting or self._running) and not self.signals:
                 waiting = [part for part in waiting if time.perf_counter() + 60 * part.minutes <= end_s]
-                while waiting and self._has_room(waiting[0]):
-                    print(f"started  {waiting[0].name}", flush=True)
-                    self._running.append(Attempt(waiting.pop(0), self._root))
+                self._start_what_fits(waiting)
                 for attempt in list(self._running):
                     if (outcome := attempt.advance()) and not self.signals:
                         self._stop(attempt)
@@ -129,19 +130,27 @@ class Runner:
         finally:
             for attempt in list(self._running):
                 self._stop(attempt)
+        print(f"Ran for {(time.perf_counter() - began_s) / 60:.0f} minutes.")
+
+    def _start_what_fits(self, waiting: list[Part]) -> None:
+        """A single-core part may overtake others to use an idle core, but only beside a part whose turn it was."""
+        for part in list(waiting):
+            is_in_turn = part is waiting[0]
+            if self._has_room(part) and (is_in_turn or any(attempt.is_in_turn for attempt in self._running)):
+                print(f"started  {part.name}", flush=True)
+                waiting.remove(part)
+                self._running.append(Attempt(part, self._root, is_in_turn=is_in_turn))
 
     def _has_room(self, part: Part) -> bool:
         together = [part, *(attempt.part for attempt in self._running)]
         return len(together) == 1 or (len(together) <= self._jobs and all(one.is_single_core for one in together))
 
     def _record(self, attempt: Attempt, state: State, note: str) -> None:
-        now = identify(self._root)
-        now.require_committed()
-        code = now.code_of(attempt.part)
-        if code != self._ledger.identity.code_of(attempt.part):
+        require_committed(self._root)
+        if (commit := tested_commit(self._root)) != self._ledger.commit:
             raise Refused(f"the code changed while {attempt.part.name} ran, so its result was discarded")
-        seconds = round(attempt.elapsed_s)
-        self._ledger.add(Result(code, now.commit, attempt.part.name, state, seconds, attempt.figures, note))
+        now, seconds = datetime.now(UTC).replace(microsecond=0), round(attempt.elapsed_s)
+        self._ledger.add(Result(now, commit, attempt.part.name, state, seconds, attempt.figures, note))
         where = f"; see {attempt.log.relative_to(self._root)}" if note and attempt.log.exists() else ""
         print(summary.line(attempt.part, self._ledger) + where, flush=True)
 

@@ -1,73 +1,38 @@
-"""The identity of the code, and the file of results that hold for it."""
+"""The record of every part that has run, on any commit."""
 
 from __future__ import annotations
 
-import hashlib
-import subprocess
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import datetime
 from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
 
+from evidence.git import Refused, git, uncommitted
 from evidence.part import Part
 
 LEDGER: Final = "evidence/ledger.jsonl"
+CODE: Final = (".", f":(exclude){LEDGER}", ":(exclude,glob)*.md", ":(exclude,glob)docs/**")
+"""Committing results, or writing about them, must not start a new run."""
 State = Literal["passed", "partial", "skipped", "failed"]
 
 
-class Refused(Exception):
-    """Results cannot be attributed to committed code."""
+def tested_commit(root: Path) -> str:
+    """The last commit that changed the code."""
+    return git(root, "log", "-1", "-z", "--format=%H", "--", *CODE)[0][:10]
 
 
-@dataclass(frozen=True)
-class Identity:
-    """`files` maps the committed code files to their modes and hashes. `changes` are uncommitted code files."""
-
-    files: dict[str, str]
-    commit: str
-    changes: tuple[str, ...]
-
-    def digest(self, inputs: tuple[str, ...] = (), words: Iterable[str] = ()) -> str:
-        """A hash of `words` and of the files with these path prefixes, or of all files."""
-        chosen = [f"{path} {entry}" for path, entry in self.files.items() if path.startswith(inputs or "")]
-        return hashlib.sha256("\0".join([*chosen, *words]).encode()).hexdigest()[:16]
-
-    def code_of(self, part: Part) -> str:
-        """What a result of this part holds for. Its commands stand in for the plan, which `inputs` leaves out."""
-        return self.digest(part.inputs, [word for step in part.steps for word in step.command] if part.inputs else ())
-
-    def require_committed(self) -> None:
-        if self.changes:
-            raise Refused(f"results hold only for committed code; commit or remove {', '.join(self.changes[:10])}")
-
-
-def _is_code(path: str) -> bool:
-    is_prose = path.endswith(".md") or (path.startswith("docs/") and path.endswith((".png", ".svg")))
-    return not path.startswith(LEDGER) and (not is_prose or path.startswith(("logcluster/", "tests/")))
-
-
-def identify(root: Path) -> Identity:
-    def git(*words: str) -> list[str]:
-        # In its own session, so that Ctrl-C reaches only the runner.
-        done = subprocess.run(
-            ["git", *words], cwd=root, capture_output=True, text=True, check=False, start_new_session=True
-        )
-        if done.returncode:
-            raise Refused(f"the full test needs a git checkout: {done.stderr.strip()}")
-        return [entry for entry in done.stdout.split("\0") if entry]
-
-    entries = (entry.partition("\t") for entry in git("ls-tree", "-rz", "HEAD"))
-    files = {path: entry for entry, _, path in entries if _is_code(path)}
-    changed = [entry[3:] for entry in git("status", "--porcelain", "-z", "--no-renames", "--untracked-files=all")]
-    return Identity(files, git("rev-parse", "HEAD")[0][:10], tuple(filter(_is_code, changed)))
+def require_committed(root: Path) -> None:
+    if changes := uncommitted(root, *CODE):
+        raise Refused(f"results hold only for committed code; commit or remove {', '.join(changes[:10])}")
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     """One finished attempt at a part; a line of the ledger."""
 
-    code: str
+    finished: datetime
     commit: str
     part: str
     state: State
@@ -77,36 +42,54 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Ledger:
-    """The results for the current code. Those for other code are ignored, and dropped at the next write."""
+    """All results, oldest first. Lines are only appended, so that git can merge the ledgers of two clones."""
 
-    def __init__(self, root: Path, identity: Identity, plan: Sequence[Part]) -> None:
-        self.identity = identity
+    def __init__(self, root: Path) -> None:
+        self.commit = tested_commit(root)
         self._path = root / LEDGER
         try:
             stored = msgspec.json.Decoder(Result).decode_lines(self._path.read_bytes() if self._path.exists() else b"")
         except msgspec.DecodeError as error:
-            raise Refused(f"{LEDGER} is damaged ({error}); repair or delete it") from None
-        codes = {part.name: identity.code_of(part) for part in plan}
-        self.results = [result for result in stored if result.code == codes.get(result.part)]
-        self.stale_count = len(stored) - len(self.results)
+            raise Refused(f"{LEDGER} is damaged ({error}); repair the line, or restore the file from git") from None
+        self._results: dict[str, list[Result]] = defaultdict(list)
+        for result in sorted(stored, key=lambda result: result.finished):
+            self._results[result.part].append(result)
 
     def add(self, result: Result) -> None:
-        """Record an attempt. A skip adds nothing to an earlier attempt."""
-        if result.state == "skipped" and self.latest(result.part):
+        """Record an attempt. A skip adds nothing to an earlier attempt on this commit."""
+        if result.state == "skipped" and self.current(result.part):
             return
-        self.results.append(result)
-        draft = self._path.with_suffix(".jsonl.new")
-        draft.write_bytes(msgspec.json.Encoder().encode_lines(self.results))
-        draft.replace(self._path)
+        self._results[result.part].append(result)
+        with self._path.open("ab") as file:
+            file.write(msgspec.json.encode(result) + b"\n")
 
-    def latest(self, part: str) -> Result | None:
-        attempts = [result for result in self.results if result.part == part]
+    def runs(self, part: str) -> list[Result]:
+        """The attempts on any commit that were not skipped."""
+        return [result for result in self._results[part] if result.state != "skipped"]
+
+    def current(self, part: str) -> Result | None:
+        """The last attempt on this commit, preferably one that was not skipped."""
+        attempts = [result for result in self._results[part] if result.commit == self.commit]
         return max(reversed(attempts), key=lambda result: result.state != "skipped", default=None)
 
     def state(self, part: str) -> str:
-        """A `State`, "pending", or "flaky" for a part that has both failed and succeeded with this code."""
-        latest = self.latest(part)
-        if latest is None:
+        """On this commit: a `State`, "pending", or "flaky" for a part that has both failed and succeeded."""
+        current = self.current(part)
+        if current is None:
             return "pending"
-        has_failed = any(result.part == part and result.state == "failed" for result in self.results)
-        return "flaky" if has_failed and latest.state != "failed" else latest.state
+        has_failed = any(run.commit == self.commit and run.state == "failed" for run in self.runs(part))
+        return "flaky" if has_failed and current.state != "failed" else current.state
+
+    def most_needed_first(self, parts: Sequence[Part]) -> list[Part]:
+        """The parts whose last run failed, then those that never ran, then the rest by the time of their last run."""
+        groups: dict[str, list[str]] = defaultdict(list)
+        for part in parts:
+            groups[part.group].append(part.name)
+
+        def need(part: Part) -> tuple[int, float]:
+            if runs := self.runs(part.name):
+                return 0 if runs[-1].state == "failed" else 2, runs[-1].finished.timestamp()
+            # The groups take turns, so that a short campaign meets many of them.
+            return 1, groups[part.group].index(part.name) / len(groups[part.group])
+
+        return sorted(parts, key=need)

@@ -1,4 +1,4 @@
-"""What a part of the full test is."""
+"""A part: the unit in which the full test and the campaign run and are recorded."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ from typing import Final
 
 SCRATCH: Final = "{scratch}"
 """In a command, this stands for a directory that exists while the part runs."""
-PRODUCT: Final = ("logcluster/", "pyproject.toml", "requirements/")
-"""The inputs of a part that runs only the installed package."""
 
 
 @dataclass(frozen=True)
@@ -39,10 +37,9 @@ class Part:
     """Steps that are run, and recorded, together.
 
     Args:
-        name: `GROUP/DETAIL`. The evidence table has one row per group.
-        minutes: an estimate for two cores.
+        name: `GROUP/DETAIL`. The table of results has one row per group.
+        minutes: an estimate for two cores. It is not measured, so that a commit draws the same share everywhere.
         missing: returns the tools or capabilities that this machine lacks.
-        inputs: path prefixes of all files that can affect the result. By default, every file can.
     """
 
     name: str
@@ -51,7 +48,6 @@ class Part:
     is_single_core: bool = False
     read: Reader = lambda _log, _scratch: Coverage()
     missing: Callable[[], Sequence[str]] = tuple
-    inputs: tuple[str, ...] = ()
 
     @property
     def group(self) -> str:

@@ -1,17 +1,19 @@
-"""The parts of the full test. They come from the catalogues and the test files, and have the same names everywhere."""
+"""The campaign: every part there is. Parts come from the catalogues and the test files, and keep their names."""
 
 from __future__ import annotations
 
 import dataclasses
 import math
 import os
+import random
 import re
 import shutil
 import tomllib
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from chaos.foreign.clients import KINDS as FOREIGN_CLIENTS
 from chaos.matrix import generated
@@ -20,14 +22,17 @@ from chaos.scenario import Scenario, written
 from chaos.security import supports_security
 from chaos.targets import make_target
 from evidence import readers
-from evidence.part import PRODUCT, SCRATCH, Part, Step
+from evidence.part import SCRATCH, Part, Step
 from fuzz.targets import TARGETS
 from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.run import RunOptions
+from logcluster.sim.run import PARTS as WORKLOADS
 
-Item = TypeVar("Item")
-CRASH_SHARDS: Final = 20
+CRASH_SHARDS: Final = 100
 FUZZ_S: Final = 600
+SHORT_FUZZ_S: Final = 30
+SHORT_FUZZ_TARGETS: Final = 6
+COMBINED_ROUNDS: Final = 2
+COMBINED_SEEDS: Final = 6
 MIXED: Final = "--moves --brokers 5 --transactions --queues --kafka --racks"
 FIXED_SEEDS: Final = {
     "default": range(31, 601),
@@ -44,6 +49,7 @@ TEST_KINDS: Final = {
 }
 """By folder. Every other folder counts as "unit"."""
 SUITE_TOOLS: Final = {("amqp-suites", "go"): ["go"], ("amqp-suites", "celery"): ["redis-server"]}
+SUITE_MINUTES: Final = {"amqp-suites": 3, "sqs-suites": 3, "bounds": 8}
 COMPILED_SCENARIOS: Final = (
     "leader-kill double-failover quick-reboot group-under-fire queue-under-fire running-totals kafka-clients"
 )
@@ -51,90 +57,87 @@ UVLOOP: Final = "env LOGCLUSTER_NODE_EVENT_LOOP=uvloop"
 JUNIT: Final = f"--junitxml={SCRATCH}/{readers.JUNIT_FILE}"
 BUILD: Final = Step(["scripts/compiled"], skip_status=3, needs="a C compiler")
 BUILD_TESTS: Final = "tests/e2e/test_compiled_build.py"
-FUZZ_INPUTS: Final = (*PRODUCT, "fuzz/", "tests/golden/kafka/", "tests/unit/api/kafka/described_frames.jsonl")
-CHAOS_INPUTS: Final = (*PRODUCT, "chaos/", "examples/")
+NOT_LONG: Final = ("-m", "not long")
 
 
-def full_plan(root: Path, code: str) -> list[Part]:
-    """All parts. `code` is the hash of the product, from which the fresh seeds are derived."""
-    seed = int(code[:7], 16) + 1
+def campaign(root: Path, commit: str) -> list[Part]:
+    """All parts. Fresh seeds are derived from the hash of the commit."""
+    seed = int(commit[:7], 16) + 1
     files: dict[str, list[str]] = {}
     for path in sorted(path.relative_to(root) for path in (root / "tests").rglob("test_*.py")):
         files.setdefault(TEST_KINDS.get(path.parts[1], "unit"), []).append(path.as_posix())
-    checks = ("ruff format --check .", "ruff check .", "lint-imports", "scripts/site", "mypy", "mypy -p evidence")
     soak = _step(f"python -m chaos soak --hours 2 --seed {seed} --json")
     return [
-        Part("checks", [_step(check) for check in checks]),
-        *_tests(root, files),
-        *map(_after_build, _compiled(root, files)),
+        Part("gate/small", [_step("scripts/test")], 15, read=readers.gate_results),
+        Part("gate/medium", [_step("scripts/test --medium")], 30, read=readers.gate_results),
+        *_tests(files),
+        *(dataclasses.replace(part, steps=[BUILD, *part.steps]) for part in _compiled(root, files)),
         *_suites(root, files),
-        *_reading(PRODUCT, _simulator(seed)),
-        *_reading(FUZZ_INPUTS, _fuzz(root, seed)),
-        *_reading(CHAOS_INPUTS, [*_chaos(), Part("soak", [soak], 135, read=readers.chaos_results)]),
+        *_simulator(seed),
+        *_fuzz(root, seed),
+        *_chaos(),
+        Part("soak", [soak], 135, read=readers.chaos_results),
     ]
-
-
-def _reading(inputs: tuple[str, ...], parts: Iterable[Part]) -> Iterator[Part]:
-    return (dataclasses.replace(part, inputs=inputs) for part in parts)
 
 
 def _step(words: str, *more: str) -> Step:
     return Step([*words.split(), *more])
 
 
-def _shards(items: Sequence[Item], count: float) -> Iterator[tuple[str, Sequence[Item]]]:
-    """Deal the items out in turn, because neighbours tend to be equally slow."""
-    whole = math.ceil(count)
-    return ((f"{index + 1:02}", items[index::whole]) for index in range(whole))
+def _shards(names: Iterable[str], count: int) -> Iterator[tuple[str, list[str]]]:
+    """A name stays in its shard when others are added, so that the ledger's history of a shard keeps its meaning."""
+    shards: dict[int, list[str]] = {}
+    for name in names:
+        shards.setdefault(zlib.crc32(name.encode()) % count, []).append(name)
+    return ((f"{index + 1:02}", shards[index]) for index in sorted(shards))
 
 
 def _absent(tools: Sequence[str]) -> list[str]:
     return [tool for tool in tools if shutil.which(tool) is None]
 
 
-def _pytest(name: str, files: Sequence[str], options: Sequence[str], *, prefix: str = "") -> Part:
+def _pytest(name: str, minutes: float, *arguments: str, prefix: str = "") -> Part:
     seed = os.environ.get("TEST_SEED", "1")
     words = f"{prefix} pytest -q -p no:rerunfailures --randomly-seed={seed} --hypothesis-seed={seed} {JUNIT}"
-    return Part(name, [_step(words, *options, *sorted(files))], read=readers.pytest_results)
+    return Part(name, [_step(words, *arguments)], minutes, read=readers.pytest_results)
 
 
 def _workers(kind: str) -> list[str]:
     return ["-n", os.environ.get("TEST_WORKERS", "2"), "--dist", "loadfile" if kind == "cluster" else "worksteal"]
 
 
-def _tests(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
-    for kind, size in (("unit", 200), ("simulation", 40), ("cluster", 35)):
-        for number, shard in _shards(files[kind], len(files[kind]) / size):
-            yield _pytest(f"tests/{kind}-{number}", shard, [*_workers(kind), "-m", "not long"])
-    for kind, size in (("unit", 5), ("simulation", 3), ("cluster", 4)):
-        # The marked files only balance the shards. The others are included because marks can be imported.
-        others = [file for file in files[kind] if file != BUILD_TESTS]
-        marked = {file for file in others if "mark.long" in (root / file).read_text(encoding="utf-8")}
-        for number, shard in _shards(sorted(others, key=marked.__contains__), len(marked) / size):
-            yield _pytest(
-                f"long/{kind}-{number}", shard, [*(() if kind == "cluster" else _workers(kind)), "-m", "long"]
-            )
-    yield _after_build(_pytest("long/compiled-build", [BUILD_TESTS], ["-m", "long"]))
-    for number, shard in _shards(files["cluster"], len(files["cluster"]) / 35):
-        yield _pytest(f"uvloop/{number}", shard, [*_workers("cluster"), "-m", "not long"], prefix=UVLOOP)
+def _long(name: str, count: int, *arguments: str, prefix: str = "") -> Iterator[Part]:
+    """Sharded by test instead of by file, because a few files hold most of the long tests."""
+    for number in range(1, count + 1):
+        yield _pytest(f"{name}-{number:02}", 6, "-m", "long", f"--shard={number}/{count}", *arguments, prefix=prefix)
 
 
-def _after_build(part: Part) -> Part:
-    return dataclasses.replace(part, steps=[BUILD, *part.steps])
+def _folders(files: Iterable[str]) -> list[str]:
+    return sorted({"/".join(file.split("/")[:2]) for file in files})
+
+
+def _tests(files: dict[str, list[str]]) -> Iterator[Part]:
+    yield from _long("long/virtual", 30, *_workers("unit"), *_folders([*files["unit"], *files["simulation"]]))
+    yield from _long("long/cluster", 30, f"--ignore={BUILD_TESTS}", *_folders(files["cluster"]))
+    for number, shard in _shards(files["cluster"], 10):
+        yield _pytest(f"uvloop/{number}", 3, *_workers("cluster"), *NOT_LONG, *shard, prefix=UVLOOP)
 
 
 def _compiled(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
-    """The same as `scripts/test --compiled`."""
+    yield dataclasses.replace(_pytest("compiled/build", 8, BUILD_TESTS), is_single_core=True)
     patching: list[str] = []
     for line in (root / "tests/pure_python.txt").read_text(encoding="utf-8").splitlines():
         if line.startswith("tests/"):
             patching += sorted(str(path.relative_to(root)) for path in root.glob(line)) if "*" in line else [line]
     compiled, without = "scripts/compiled", [f"--deselect={test}" for test in patching]
-    for kind, size, marks in (("unit", 150, []), ("cluster", 35, ["-m", "not long"])):
-        for number, shard in _shards(files[kind], len(files[kind]) / size):
-            yield _pytest(f"compiled/{kind}-{number}", shard, [*_workers(kind), *marks, *without], prefix=compiled)
+    for kind in ("unit", "cluster"):
+        for number, shard in _shards(files[kind], 10):
+            arguments = [*_workers(kind), *NOT_LONG, *without, *shard]
+            yield _pytest(f"compiled/{kind}-{number}", 3, *arguments, prefix=compiled)
+    yield from _long("compiled/long", 10, *_workers("unit"), *without, *_folders(files["unit"]), prefix=compiled)
     for number, shard in _shards(patching, 3):
-        yield _pytest(f"compiled/pure-{number}", shard, _workers("unit"), prefix=f"env LOGCLUSTER_PURE=1 {compiled}")
+        pure = f"env LOGCLUSTER_PURE=1 {compiled}"
+        yield _pytest(f"compiled/pure-{number}", 10, *_workers("unit"), *shard, prefix=pure)
     seeds = _step(f"{compiled} logcluster sim run --seeds 1..200 --keep-going")
     yield Part("compiled/sim", [seeds], read=readers.counted("seeds", 200))
     scenarios = _step(f"{UVLOOP} {compiled} python -m chaos run --json {COMPILED_SCENARIOS}")
@@ -142,7 +145,7 @@ def _compiled(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
 
 
 def _suites(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
-    yield _pytest("differential", files["differential"], [])
+    yield _pytest("differential", 8, *files["differential"])
     for script in sorted((root / "scripts").glob("test-*")):
         group, command = script.name.removeprefix("test-"), f"scripts/{script.name}"
         if group == "kubelet":
@@ -152,35 +155,51 @@ def _suites(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
         elif cases := re.search(r"\$\{\*:-([a-z ]+)\}", script.read_text(encoding="utf-8")):  # its default arguments
             for case in cases[1].split():
                 missing = partial(_absent, SUITE_TOOLS.get((group, case), []))
-                yield Part(f"{group}/{case}", [_step(command, case)], missing=missing)
+                yield Part(f"{group}/{case}", [_step(command, case)], SUITE_MINUTES.get(group, 10), missing=missing)
         else:
             yield Part(group, [_step(command)])
 
 
 def _simulator(seed: int) -> Iterator[Part]:
-    for number, names in _shards(list(ABLATIONS), len(ABLATIONS) / 80):
+    for number, names in _shards(ABLATIONS, 3):
         step = _step("logcluster sim ablate --known -o json", *names)
-        yield Part(f"ablations/{number}", [step], read=readers.counted("ablations caught", len(names)))
-    flags = [field.name for field in dataclasses.fields(RunOptions) if field.default is False]
+        yield Part(f"ablations/{number}", [step], 5, read=readers.counted("ablations caught", len(names)))
     first = seed * 10_000
-    for workload, count in {"default": 600, **dict.fromkeys(flags, 200), "mixed": 200}.items():
-        yield from _seeds("sim", workload, range(first, first + count))
+    for number, workloads in enumerate(_combinations(random.Random(seed)), 1):
+        flags = " ".join(f"--{workload}" for workload in workloads)
+        yield _seeds(f"sim-combined/{number:02}", flags, range(first, first + COMBINED_SEEDS), minutes=2)
+        first += COMBINED_SEEDS
+    for workload, count in {"default": 600, **dict.fromkeys(WORKLOADS, 200), "mixed": 200}.items():
+        yield from _seeds_of_workload("sim", workload, range(first, first + count))
         first += count
     for workload, seeds in FIXED_SEEDS.items():
-        yield from _seeds("sim-fixed", workload, seeds)
+        yield from _seeds_of_workload("sim-fixed", workload, seeds)
     for shard in range(1, CRASH_SHARDS + 1):
         step = _step(f"logcluster sim crash-points --shard {shard}/{CRASH_SHARDS} -o json")
-        yield Part(f"crash-points/{shard:02}", [step], read=readers.crash_cases)
+        yield Part(f"crash-points/{shard:03}", [step], 2, read=readers.crash_cases)
 
 
-def _seeds(group: str, workload: str, seeds: range) -> Iterator[Part]:
+def _combinations(rng: random.Random) -> Iterator[Sequence[str]]:
+    """In each round, every workload meets one or two others. A standby run has a workload of its own."""
+    workloads = [workload for workload in WORKLOADS if workload != "standby"]
+    count = math.ceil(len(workloads) / 3)
+    for _ in range(COMBINED_ROUNDS):
+        rng.shuffle(workloads)
+        yield from (workloads[index::count] for index in range(count))
+    yield ["standby"]
+
+
+def _seeds_of_workload(group: str, workload: str, seeds: range) -> Iterator[Part]:
     flags = {"default": "", "mixed": MIXED}.get(workload, f"--{workload}")
     size = 20 if workload in ("standby", "mixed", "tiering") else 40
     for number, start in enumerate(range(0, len(seeds), size), 1):
-        some = seeds[start : start + size]
-        words = f"logcluster sim run --seeds {some[0]}..{some[-1]} {flags} --keep-going --jobs 1"
-        step, read = _step(words, f"--save=sim-failures/{workload}"), readers.counted("seeds", len(some))
-        yield Part(f"{group}/{workload}-{number}", [step], is_single_core=True, read=read)
+        yield _seeds(f"{group}/{workload}-{number}", flags, seeds[start : start + size], minutes=6)
+
+
+def _seeds(name: str, flags: str, seeds: range, *, minutes: float) -> Part:
+    words = f"logcluster sim run --seeds {seeds[0]}..{seeds[-1]} {flags} --keep-going --jobs 1"
+    step, read = _step(words, f"--save=sim-failures/{name}"), readers.counted("seeds", len(seeds))
+    return Part(name, [step], minutes, is_single_core=True, read=read)
 
 
 def _fuzz(root: Path, seed: int) -> Iterator[Part]:
@@ -188,30 +207,35 @@ def _fuzz(root: Path, seed: int) -> Iterator[Part]:
     # On a platform that atheris does not support, the requirement's marker makes pip install nothing.
     pip = _step(f"python -m pip install --quiet --target {SCRATCH}", *project["optional-dependencies"]["fuzz"])
     install = Step(pip.command, skip_status=1, needs="atheris from the package index")
-    for name in TARGETS:
-        step = _step(f"env PYTHONPATH={SCRATCH} python -m fuzz {name} --seconds {FUZZ_S} --seed {seed}")
-        yield Part(f"fuzz/{name}", [install, step], FUZZ_S / 60 + 1, is_single_core=True, read=readers.fuzz_inputs)
+
+    def part(name: str, targets: Sequence[str], seconds: int) -> Part:
+        words = f"env PYTHONPATH={SCRATCH} python -m fuzz --seconds {seconds} --seed {seed}"
+        steps = [install, *(_step(words, target) for target in targets)]
+        return Part(name, steps, 1 + len(targets) * seconds / 60, is_single_core=True, read=readers.fuzz_inputs)
+
+    yield part("fuzz-short", random.Random(seed).sample(sorted(TARGETS), SHORT_FUZZ_TARGETS), SHORT_FUZZ_S)
+    yield from (part(f"fuzz/{name}", [name], FUZZ_S) for name in TARGETS)
 
 
 def _chaos() -> Iterator[Part]:
     best = "processes" if why_no_namespaces() else "netns"
     for name, scenario in written().items():
         target = "processes" if scenario.standby_brokers or scenario.object_store else best
-        yield _scenarios(f"chaos/{name}", [scenario], target)
+        yield _scenario(f"chaos/{name}", scenario, target)
         if supports_security(scenario) and not scenario.ablations:
-            yield _scenarios(f"chaos-secure/{name}", [scenario], target, "--secure")
-    for number, shard in _shards(list(generated().values()), len(generated()) / 8):
-        yield _scenarios(f"chaos/matrix-{number}", shard, best)
+            yield _scenario(f"chaos-secure/{name}", scenario, target, "--secure")
+    for name, scenario in generated().items():
+        yield _scenario(f"chaos-matrix/{name}", scenario, best)
 
 
-def _scenarios(name: str, scenarios: Sequence[Scenario], target: str, *options: str) -> Part:
-    used = {clients.options.get("client") for scenario in scenarios for clients in scenario.clients}
+def _scenario(name: str, scenario: Scenario, target: str, *options: str) -> Part:
+    used = {clients.options.get("client") for clients in scenario.clients}
     built = [kind for kind in FOREIGN_CLIENTS.values() if kind.name in used and kind.steps]
 
     def missing() -> list[str]:
         # The suite would leave out an unsupported fault, and pass.
         supported = {item.name for item in make_target(target).preflight() if item.is_supported}
-        needed = {capability for scenario in scenarios for capability in scenario.capabilities()}
+        needed = set(scenario.capabilities())
         tools = _absent([tool for kind in built for tool in kind.tools])
         return [*tools, *(f"the chaos capability {capability}" for capability in sorted(needed - supported))]
 
@@ -219,6 +243,6 @@ def _scenarios(name: str, scenarios: Sequence[Scenario], target: str, *options: 
     steps = [
         _step("python -c", f"from chaos.foreign.clients import KINDS; KINDS[{kind.name!r}].make()") for kind in built
     ]
-    steps.append(_step(f"python -m chaos run --json --target {target}", *options, *(one.name for one in scenarios)))
-    minutes = 1 + sum(scenario.duration_s + 45 for scenario in scenarios) / 60
+    steps.append(_step(f"python -m chaos run --json --target {target}", *options, scenario.name))
+    minutes = (scenario.duration_s + 60) / 60
     return Part(name, steps, minutes, read=readers.chaos_results, missing=missing)

@@ -14,6 +14,7 @@ from evidence.part import Coverage, Reader
 JUNIT_FILE: Final = "junit.xml"
 INAPPLICABLE: Final = "permissions do not stop root"
 """Other tests need root, so no run could be complete if this reason for a skip made a part partial."""
+GATE_FIGURES: Final = {"passed": "tests", "skipped": "skipped tests", "rerun": "second tries"}
 CHAOS_FIGURES: Final = {
     "faults": "faults",
     "acked_writes": "acknowledged writes",
@@ -49,6 +50,18 @@ def pytest_results(_log: str, scratch: Path) -> Coverage:
     return Coverage(figures, sorted(omitted))
 
 
+def gate_results(log: str, _scratch: Path) -> Coverage:
+    """Adds up the closing lines of several pytest runs."""
+    figures: Counter[str] = Counter()
+    for closing in re.findall(r"^\d+ passed.* in [\d.]+s", log, re.MULTILINE):
+        for count, word in re.findall(r"(\d+) (\w+)", closing):
+            if word in GATE_FIGURES:
+                figures[GATE_FIGURES[word]] += int(count)
+    if not figures:
+        raise ValueError("pytest reported no tests")
+    return Coverage(figures)
+
+
 def crash_cases(log: str, _scratch: Path) -> Coverage:
     return Coverage({"cases": int(_documents(log, "cases")[-1]["cases"])})
 
@@ -62,10 +75,10 @@ def chaos_results(log: str, _scratch: Path) -> Coverage:
 
 
 def fuzz_inputs(log: str, _scratch: Path) -> Coverage:
-    if found := re.search(r"stat::number_of_executed_units: (\d+)", log):
-        return Coverage({"coverage-guided inputs": int(found[1])})
-    if found := re.search(r"nothing found with ([\d,]+) inputs", log):
-        return Coverage({"unguided inputs": int(found[1].replace(",", ""))})
+    if found := re.findall(r"stat::number_of_executed_units: (\d+)", log):
+        return Coverage({"coverage-guided inputs": sum(map(int, found))})
+    if found := re.findall(r"nothing found with ([\d,]+) inputs", log):
+        return Coverage({"unguided inputs": sum(int(count.replace(",", "")) for count in found)})
     raise ValueError("the fuzzer reported no inputs")
 
 

@@ -1,8 +1,9 @@
-"""The full test leaves nothing out, and reads its tools' output correctly."""
+"""The campaign leaves nothing out, the full test fits its budget, and the tools' output is read correctly."""
 
 from __future__ import annotations
 
 from collections import Counter
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -11,17 +12,19 @@ from chaos.matrix import generated
 from chaos.scenario import written
 from evidence import readers
 from evidence.part import Coverage, Part
-from evidence.plan import full_plan
+from evidence.plan import campaign
+from evidence.share import BUDGET_MINUTES, SHARES, full_test
 from fuzz.targets import TARGETS
-from fuzz.targets.kafka import RECORDED
 from logcluster.sim.ablations import ABLATIONS
+from logcluster.sim.run import PARTS as WORKLOADS
 
 ROOT = Path(__file__).resolve().parents[3]
+REAL_PROCESSES = ("integration", "e2e", "kubelet", "differential")
 
 
 @pytest.fixture(scope="module")
 def plan() -> list[Part]:
-    return full_plan(ROOT, "0123456789abcdef")
+    return campaign(ROOT, "0123456789")
 
 
 def words(plan: list[Part], *groups: str) -> Counter[str]:
@@ -39,32 +42,47 @@ def test_every_entry_of_every_catalogue_runs_once(plan: list[Part]) -> None:
     for groups, names in {
         "ablations": ABLATIONS,
         "fuzz": TARGETS,
-        "chaos": {**written(), **generated()},
+        "chaos chaos-matrix": {**written(), **generated()},
         "chaos-secure": ["amqp-clients", "mqtt-clients", "sqs-clients", "kafka-clients", "backup-restore"],
-        "crash-points": [f"{shard}/20" for shard in range(1, 21)],
-        "tests kubelet differential": files,
-        "long kubelet differential": files,
+        "crash-points": [f"{shard}/100" for shard in range(1, 101)],
+        "uvloop kubelet differential": [file for file in files if file.split("/")[1] in REAL_PROCESSES],
         "amqp-suites bounds": ["go", "amqp", "kombu", "celery", "stubs", "oldest", "shared", "newest"],
     }.items():
         found = words(plan, *groups.split())
         assert [name for name in names if found[name] != 1] == [], groups
+    folders = {"/".join(file.split("/")[:2]) for file in files} - {"tests/kubelet", "tests/differential"}
+    assert all(words(plan, "long")[folder] == 30 for folder in folders)
     assert not {"standby", "rolling-upgrade", "full-disk", "kafka-languages"} & words(plan, "chaos-secure").keys()
 
 
-def test_other_code_gets_other_seeds(plan: list[Part]) -> None:
+def test_another_commit_gets_other_seeds(plan: list[Part]) -> None:
     assert len(seeds(plan)) >= 3_000
-    assert not seeds(plan) & seeds(full_plan(ROOT, "0123457789abcdef"))
+    assert not seeds(plan) & seeds(campaign(ROOT, "0123457789"))
     assert {"--standby", "--schedules", "--tiering", "--racks"} <= words(plan, "sim").keys()
 
 
-def test_the_inputs_of_a_part_include_the_files_that_it_uses(plan: list[Part]) -> None:
-    inputs = {part.group: part.inputs for part in plan}
-    assert all((ROOT / prefix).exists() for prefixes in inputs.values() for prefix in prefixes)
-    assert all(path.relative_to(ROOT).as_posix().startswith(inputs["fuzz"]) for path in RECORDED)
-    assert all(not part.inputs for part in plan if any("pytest" in step.command for step in part.steps))
+@pytest.mark.parametrize("commit", ["0123456789", "fedcba9876", "5555555555"])
+def test_the_full_test_has_every_kind_of_part_and_fits_its_budget(commit: str) -> None:
+    full = full_test(ROOT, commit)
+    names = [part.name for part in full]
+    assert {"gate/small", "gate/medium", "compiled/build", "fuzz-short"} <= set(names)
+    assert ABLATIONS.keys() <= words(full, "ablations").keys()
+    for kind in SHARES:
+        assert any(fnmatchcase(name, pattern) for name in names for pattern in kind.split()), kind
+    assert sum(part.minutes / (2 if part.is_single_core else 1) for part in full) <= BUDGET_MINUTES
+
+    commands = [part.steps[0].command for part in full if part.group == "sim-combined"]
+    combinations = [{name for name in WORKLOADS if f"--{name}" in command} for command in commands]
+    assert set().union(*combinations) == set(WORKLOADS)
+    assert all(len(workloads) >= 2 or workloads == {"standby"} for workloads in combinations)
 
 
-def test_no_test_gets_a_second_try(plan: list[Part]) -> None:
+def test_the_share_depends_only_on_the_commit() -> None:
+    first, again, other = ([part.name for part in full_test(ROOT, digit * 10)] for digit in "112")
+    assert first == again != other
+
+
+def test_no_test_outside_the_gate_gets_a_second_try(plan: list[Part]) -> None:
     commands = [step.command for part in plan for step in part.steps if "pytest" in step.command]
     assert commands and all("no:rerunfailures" in command for command in commands)
 
@@ -91,7 +109,12 @@ def test_skipped_tests_are_not_counted_as_passed(tmp_path: Path) -> None:
     [
         (readers.crash_cases, '{noise\n{\n  "runs": [{"cases": 1}],\n  "cases": 7\n}\n', {"cases": 7}),
         (readers.chaos_results, '{"figures": {"faults": 2}}\nnoise\n' * 2, {"runs": 2, "faults": 4}),
-        (readers.fuzz_inputs, "stat::number_of_executed_units: 12", {"coverage-guided inputs": 12}),
+        (readers.fuzz_inputs, "stat::number_of_executed_units: 12\n" * 2, {"coverage-guided inputs": 24}),
+        (
+            readers.gate_results,
+            "9 passed, 2 skipped in 1.50s\nE  3 passed in 1s\n30 passed, 5 deselected, 1 rerun in 61.00s (0:01:01)\n",
+            {"tests": 39, "skipped tests": 2, "second tries": 1},
+        ),
         (readers.fuzz_inputs, "log: nothing found with 1,200 inputs", {"unguided inputs": 1_200}),
     ],
 )

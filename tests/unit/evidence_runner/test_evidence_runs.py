@@ -1,8 +1,9 @@
-"""`scripts/test --full` with small plans in a repository of its own. The runner needs a process to itself."""
+"""The full test and the campaign, with small plans in a repository of its own. The runner needs a process to itself."""
 
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -12,8 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from evidence.ledger import LEDGER, Ledger, identify
-from evidence.part import Part
+from evidence.ledger import LEDGER, Ledger
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = """
@@ -23,7 +23,8 @@ from evidence.part import Coverage, Part, Step
 execution.POLL_S = 0.01
 def part(name, script="true", **options):
     return Part(name, [Step(["sh", "-c", f"echo {name} >> build/ran; {script}"], 3, "a tool")], **options)
-sys.exit(command.main(pathlib.Path.cwd(), lambda root, code: [%s]))
+plan = lambda root, commit: [%s]
+sys.exit(command.main(pathlib.Path.cwd(), full=plan, campaign=plan))
 """
 COMMIT = "git add -A && git -c user.name=test -c user.email=test@example.org -c commit.gpgsign=false commit -qm change"
 
@@ -33,6 +34,7 @@ def shell(root: Path, script: str) -> None:
 
 
 def start(root: Path, plan: str, *words: str) -> subprocess.Popen[str]:
+    words = words if "--campaign" in words else ("--full", *words)
     command, environment = [sys.executable, "-c", PROGRAM % plan, *words], {**os.environ, "PYTHONPATH": str(ROOT)}
     return subprocess.Popen(
         command, cwd=root, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
@@ -51,7 +53,7 @@ def ran(root: Path) -> str:
 
 
 def states(root: Path, names: str) -> list[str]:
-    return list(map(Ledger(root, identify(root), [Part(name, []) for name in names]).state, names))
+    return list(map(Ledger(root).state, names))
 
 
 @pytest.fixture
@@ -67,21 +69,45 @@ def test_a_clone_continues_until_the_code_changes(root: Path) -> None:
     run(clone, plan, status=0)
     assert ran(clone) == "b"
     table = run(clone, plan, "--table", status=0)
-    assert identify(clone).commit in table and "| `a` | 1 passed | 1,200 seeds |" in table
+    assert Ledger(clone).commit in table and "| `a` | 1 passed | 1,200 seeds |" in table
     shell(clone, f"echo code > evidence/a.py; {COMMIT}")
     assert states(clone, "ab") == ["pending", "pending"]
 
 
-def test_a_result_holds_until_an_input_or_the_command_of_its_part_changes(root: Path) -> None:
-    plan = "part('a', inputs=('src/',)), part('b')"
-    run(root, plan, status=0)
-    for change, expected in (("touch test.py", "b"), ("mkdir src; touch src/new.py", "ab")):
-        shell(root, f"rm build/ran; {change}; {COMMIT}")
-        run(root, plan, status=0)
-        assert ran(root) == expected
-    shell(root, "rm build/ran")
-    run(root, plan.replace("'a',", "'a', 'echo other',"), status=0)
-    assert ran(root) == "a"
+def new_commit(root: Path) -> None:
+    shell(root, f"rm build/ran; echo change >> evidence/a.py; {COMMIT}")
+
+
+def test_the_campaign_starts_with_what_failed_or_has_run_least_recently(root: Path) -> None:
+    plan = "*map(part, 'abcd'), part('e', 'test -e build/luck')"
+    run(root, plan, "c", "a", "b", "e", status=1)
+    lines = (root / LEDGER).read_text().splitlines()
+    dated = [
+        re.sub(r'"finished":"[^"]+"', f'"finished":"2020-01-0{day}T00:00:00Z"', line)
+        for day, line in enumerate(lines, 1)
+    ]
+    (root / LEDGER).write_text("\n".join(reversed(dated)) + "\n")  # as after a merge
+    new_commit(root)
+    (root / "build/luck").touch()
+    run(root, plan, "--campaign", status=0)
+    assert ran(root) == "edcab"
+
+
+def test_groups_that_have_never_run_take_turns(root: Path) -> None:
+    run(root, "*map(part, ['a/1', 'a/2', 'a/3', 'a/4', 'b/1', 'b/2'])", "--campaign", status=0)
+    assert ran(root) == "a/1b/1a/2a/3b/2a/4"
+
+
+def test_the_ledger_adds_up_results_across_commits(root: Path) -> None:
+    plan = "part('sim/1', 'test -e build/luck', read=readers.counted('seeds', 600)), part('sim/2', minutes=999)"
+    run(root, plan, "--campaign", "--minutes", "99", status=1)
+    (root / "build/luck").touch()
+    for _ in range(2):
+        new_commit(root)
+        run(root, plan, "--campaign", "--minutes", "99", status=0)
+    table = run(root, plan, "--campaign", "--table", status=0)
+    assert re.search(r"\| `sim` \| 1 of 2 \| [-\d]+ \| 1,200 seeds \| 1 \|", table), table
+    assert "| 600 seeds |" in run(root, plan, "--table", status=3)
 
 
 def test_it_continues_after_a_failure_and_never_forgets_it(root: Path) -> None:
@@ -95,17 +121,15 @@ def test_it_continues_after_a_failure_and_never_forgets_it(root: Path) -> None:
     assert "1 flaky" in run(root, "part('a')", "--retry", status=1)
 
 
-def test_what_did_not_run_has_not_passed(root: Path) -> None:
+def test_what_did_not_run_is_named_and_has_not_passed(root: Path) -> None:
     plan = """part('a', 'exit 3'), part('b', missing=lambda: ['go']), part('c', minutes=999),
         part('d', read=lambda *_: Coverage(omitted=['test_x']))"""
     run(root, plan, "--minutes", "99", status=3)
     assert states(root, "abcd") == ["skipped", "skipped", "pending", "partial"]
-    run(root, "*map(part, 'abcd')", status=3)
+    verdict = run(root, plan, status=0).partition("Passed on commit")[2]
+    assert all(reason in verdict for reason in ("needs a tool", "needs go", "skipped tests in test_x"))
+    run(root, "*map(part, 'abcd')", status=0)
     assert states(root, "abcd") == ["passed", "passed", "passed", "partial"]
-
-
-def test_too_few_crash_cases_are_incomplete(root: Path) -> None:
-    run(root, "part('crash-points/01', read=readers.counted('cases', 49_999))", status=3)
 
 
 @pytest.mark.parametrize("change", ["echo x > evidence/a.py", "touch new.py"])
@@ -125,6 +149,13 @@ def test_only_single_core_parts_run_together(root: Path) -> None:
     plan = f"""part('a', 'until grep -q b build/ran; do sleep 0.01; done; sleep 0.2', is_single_core=True, minutes=0.2),
         part('b', is_single_core=True), part('c', 'test $(wc -l < {LEDGER}) = 2')"""
     run(root, plan, status=0)
+
+
+def test_a_single_core_part_overtakes_others_only_to_use_an_idle_core(root: Path) -> None:
+    waits = "'until grep -q c build/ran; do sleep 0.01; done', is_single_core=True, minutes=0.2"
+    outlasts = f"'until test -s {LEDGER}; do sleep 0.01; done; sleep 0.2', is_single_core=True"
+    run(root, f"part('a', {waits}), part('b'), part('c', {outlasts}), part('d', is_single_core=True)", status=0)
+    assert ran(root)[2:] == "bd"
 
 
 def test_a_part_that_hangs_fails(root: Path) -> None:

@@ -1,0 +1,45 @@
+"""The full test: the parts of the campaign that every commit runs, and a share of the others drawn from its hash."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final
+
+from evidence.part import Part
+from evidence.plan import campaign
+
+BUDGET_MINUTES: Final = 120
+ALWAYS: Final = ("gate/*", "ablations/*", "compiled/build", "fuzz-short", "sim-combined/*")
+SHARES: Final = {
+    "compiled/unit-*": 3,
+    "compiled/cluster-*": 3,
+    "crash-points/*": 4,
+    "long/virtual-*": 6,
+    "long/cluster-*": 6,
+    "chaos/* chaos-secure/*": 6,
+    "chaos-matrix/*": 3,
+    "differential *-suites/* bounds/*": 8,
+}
+"""The minutes for each kind. A part that takes longer, like the soak, runs only in the campaign."""
+
+
+def full_test(root: Path, commit: str) -> list[Part]:
+    parts, rng = campaign(root, commit), random.Random(commit)
+    chosen = [part for pattern in ALWAYS for part in _matching(parts, pattern)]
+    for patterns, minutes in SHARES.items():
+        chosen += _draw(_matching(parts, *patterns.split()), minutes, rng)
+    return chosen
+
+
+def _matching(parts: Sequence[Part], *patterns: str) -> list[Part]:
+    return [part for part in parts if any(fnmatchcase(part.name, pattern) for pattern in patterns)]
+
+
+def _draw(parts: Sequence[Part], minutes: float, rng: random.Random) -> Iterator[Part]:
+    for part in rng.sample(parts, len(parts)):
+        if part.minutes <= minutes:
+            minutes -= part.minutes
+            yield part
