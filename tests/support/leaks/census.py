@@ -45,17 +45,21 @@ class Census:
 
 def take_census(roots, *, is_foreign=lambda kind: False, without=()):
     """Visit all that the named `roots` refer to, except through foreign types and the objects in `without`."""
-    census, is_foreign = Census(), cache(is_foreign)
-    seen, waiting = set(map(id, without)), deque(roots.items())
+    census, is_outside = Census(), cache(lambda kind: issubclass(kind, SHARED) or is_foreign(kind))
+    skipped, seen, measured, waiting = set(map(id, without)), set(), set(), deque(roots.items())
     while waiting:
         path, value = waiting.popleft()
         kind = type(value)
-        if id(value) in seen or issubclass(kind, SHARED) or is_foreign(kind):
+        if (id(value) in seen and not _is_container(kind)) or id(value) in skipped or is_outside(kind):
+            continue
+        # A shared container counts for each of its holders, or the order of the visit would move it between them.
+        if issubclass(kind, SIZED) and (path, id(value)) not in measured:
+            measured.add((path, id(value)))
+            census.counts[f"length of {path}"] += len(value)
+        if id(value) in seen:
             continue
         seen.add(id(value))
         census.size_bytes[path] += sys.getsizeof(value)
-        if issubclass(kind, SIZED):
-            census.counts[f"length of {path}"] += len(value)
         if not issubclass(kind, SCALARS):
             if kind is not dict and kind not in SEQUENCES:  # whatever holds more of these grows, and has a better name
                 census.counts[_objects_of(kind)] += 1
@@ -101,6 +105,11 @@ def growth(counts, *, rounds, variation=lambda name: 0):
         if least >= max(2, rounds / 2) and series[-1] - series[0] > variation(name):
             lines.append(f"{name}: {' -> '.join(map(str, series))}")
     return lines
+
+
+@cache
+def _is_container(kind):
+    return issubclass(kind, SIZED) and not issubclass(kind, SCALARS)
 
 
 @cache
