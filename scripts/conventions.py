@@ -164,7 +164,7 @@ ADAPTERS: Final[dict[str, tuple[str, ...]]] = {
     "os.register_at_fork": ("runtime/forks.py",),
     "multiprocessing": (),
     "subprocess": ("schemas/formats/protoc.py", "sim/campaign.py", *RIM),
-    "signal": ("node/program.py", *RIM),
+    "signal": ("node/program.py", "sim/watchdog.py", *RIM),
     "socket": ("rpc/", *RIM),
     "asyncio.create_task": ("runtime/scope.py",),
     "asyncio.ensure_future": (),
