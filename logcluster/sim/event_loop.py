@@ -88,7 +88,7 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
         on_event: called with the process after each of its callbacks. It may raise to stop the run.
     """
 
-    get_debug = staticmethod(bool)  # type: ignore[assignment]
+    get_debug = staticmethod(bool)
     """Always False. Every future asks, and a built-in answers without a Python frame."""
 
     def __init__(self, rng: random.Random) -> None:
