@@ -43,7 +43,7 @@ def _rendered(directory: Path, kubectl: str) -> str:
 
 def render(directory: Path) -> list[Object]:
     """Return all objects of a kustomization."""
-    return [found for found in yaml.safe_load_all(_rendered(directory, need_kubectl())) if found]
+    return [found for found in yaml.load_all(_rendered(directory, need_kubectl()), yaml.CSafeLoader) if found]
 
 
 def overlay(name: str) -> list[Object]:
