@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import zlib
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,12 @@ import pytest
 TESTS = Path(__file__).resolve().parent
 MEDIUM_FOLDERS = (TESTS / "integration", TESTS / "e2e")
 SIZES = ("small", "medium", "long")
+
+
+def sized(*, small: Iterable[object], medium: Iterable[object] = (), long: Iterable[object] = ()) -> list[object]:
+    """Parameters of one test in several sizes, such as its seeds."""
+    marked = ((pytest.mark.small, small), (pytest.mark.medium, medium), (pytest.mark.long, long))
+    return [pytest.param(value, marks=mark) for mark, values in marked for value in values]
 
 
 def size_of(item: pytest.Item) -> str:

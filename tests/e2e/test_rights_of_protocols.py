@@ -25,7 +25,7 @@ from logcluster.record.builder import build_batch
 from logcluster.testing import Cluster, SyncCluster
 from logcluster.wire.gen.logcluster.v1 import queues_pb2, transactions_pb2
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.small, pytest.mark.cluster, pytest.mark.timeout(240)]
 
 TOPIC, GROUP, ID, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID, ResourceType.CLUSTER
 REFUSALS = {

@@ -19,7 +19,12 @@ from logcluster.model.ids import TopicPartition
 from logcluster.testing import Cluster
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
-pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(120)]
+pytestmark = [
+    pytest.mark.small,
+    pytest.mark.cluster,
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.timeout(120),
+]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

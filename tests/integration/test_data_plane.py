@@ -30,6 +30,8 @@ from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.storage.log import PartitionLog
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 
+pytestmark = pytest.mark.small
+
 
 @pytest.fixture
 async def world() -> AsyncIterator[World]:

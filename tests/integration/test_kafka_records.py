@@ -26,6 +26,8 @@ from logcluster.record.compression import Compression, compress
 from logcluster.record.header import HEADER_SIZE_BYTES, read_header, seal
 from logcluster.runtime.clock import SystemClock
 
+pytestmark = pytest.mark.small
+
 OTHER_ID = b"another topic id"
 
 

@@ -96,6 +96,7 @@ def test_raft_seeds_that_once_failed(seed: int) -> None:
     require_passed(run_raft_seed(seed))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "options",
     [
@@ -130,6 +131,7 @@ def test_a_safeguard_of_the_quorum_is_missed(ablation: str, finding: str) -> Non
     assert first_seed(run_raft_seed, ablation, finding) is not None
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("ablation", "finding"), REPLICATION_ABLATIONS.items())
 def test_a_safeguard_of_replication_is_missed(ablation: str, finding: str) -> None:
     options = ABLATION_WEATHER.get(ablation)
@@ -155,6 +157,7 @@ def test_a_seed_is_a_pure_function(run: Callable[..., CoreResult]) -> None:
     assert len(transcript) >= first[5].steps
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("hash_seed", ["1", "4242"])
 def test_a_seed_runs_the_same_in_another_interpreter(hash_seed: str) -> None:
     program = (

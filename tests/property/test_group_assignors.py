@@ -17,6 +17,8 @@ from logcluster.core.coordinators.groups.assignors.reader import Reader
 from logcluster.core.coordinators.groups.assignors.uniform import uniform
 from logcluster.model.ids import TopicId, TopicIdPartition
 
+pytestmark = pytest.mark.medium
+
 TOPICS = [TopicId(name) for name in (b"t", b"u", b"v", b"w")]
 MEMBERS = "abcdefg"
 PARTITIONS_MAX = 9

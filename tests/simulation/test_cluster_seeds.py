@@ -28,16 +28,17 @@ for seed in {SAMPLE}:
 """
 
 
-def run(seed: int, mode: Mode = "promised") -> RunResult:
+def run(seed: int, mode: Mode = "promised", *workloads: str) -> RunResult:
     """A run that has passed."""
-    result = run_seed(RunOptions(seed=seed, mode=mode, duration_ms=DURATION_MS))
-    again = f"logcluster sim run --mode {mode} --seed {seed} --duration-ms {DURATION_MS}"
+    result = run_seed(RunOptions(seed=seed, mode=mode, duration_ms=DURATION_MS, **dict.fromkeys(workloads, True)))
+    flags = "".join(f" --{workload}" for workload in workloads)
+    again = f"logcluster sim run --mode {mode} --seed {seed} --duration-ms {DURATION_MS}{flags}"
     assert result.passed, f"{again}: {[str(finding) for finding in result.findings]}"
     return result
 
 
 def firsts(seeds: range) -> list[object]:
-    """Seeds from 6 on run only with `--full`."""
+    """Seeds from 6 on are long tests."""
     return [first if first < 6 else pytest.param(first, marks=pytest.mark.long) for first in seeds]
 
 
@@ -48,6 +49,15 @@ def test_seeds_pass(first: int) -> None:
         assert run(seed).statistics["send.ok"] > 0, f"seed {seed} acknowledged nothing"
 
 
+@pytest.mark.parametrize(
+    ("workload", "probes"), [("transactions", "transaction"), ("schedules", "schedule"), ("queues", "queue")]
+)
+def test_a_seed_passes_with_each_workload_that_has_no_seeds_of_its_own(workload: str, probes: str) -> None:
+    result = run(6, "promised", workload)
+    assert any(hits for name, hits in result.probes.items() if name.startswith(probes)), "the workload did nothing"
+
+
+@pytest.mark.medium
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("first", firsts(range(1, 21, 5)))
 def test_beyond_the_promises_nothing_wrong_is_served(first: int) -> None:
@@ -55,6 +65,7 @@ def test_beyond_the_promises_nothing_wrong_is_served(first: int) -> None:
         run(seed, mode="beyond")
 
 
+@pytest.mark.medium
 @pytest.mark.timeout(600)
 def test_full_disks_lose_nothing_and_take_writes_again_when_they_have_room() -> None:
     filled_count = 0
@@ -67,6 +78,7 @@ def test_full_disks_lose_nothing_and_take_writes_again_when_they_have_room() -> 
     assert filled_count >= 4, "the faults are to fill disks, but for an unlucky seed"
 
 
+@pytest.mark.medium
 @pytest.mark.timeout(300)
 def test_a_seed_has_the_same_trace_in_every_interpreter() -> None:
     traces = [

@@ -72,6 +72,7 @@ def test_a_replica_may_lose_deleted_records_while_it_restarts_its_log():
     assert replay(Case("lagging-replica", 1, number, "kill"))["findings"] == []
 
 
+@pytest.mark.medium
 def test_a_shard_runs_the_cases_that_it_counts():
     arguments = "lagging-replica --seeds 1..1 --shard 2/300"
     result = crash_points(arguments)
@@ -79,6 +80,7 @@ def test_a_shard_runs_the_cases_that_it_counts():
     assert result["cases"] == crash_points(f"{arguments} --count")["cases"] > 0
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -109,6 +111,7 @@ def test_a_case_that_is_never_reached_does_not_pass():
     assert names_of(replay(Case("bootstrap", 1, 10**6, "kill"))) == {"off-script"}
 
 
+@pytest.mark.medium
 def test_a_child_that_dies_is_a_failure():
     done = python(
         "-c",

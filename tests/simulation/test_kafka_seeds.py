@@ -6,10 +6,11 @@ A failing seed is looked into with `logcluster sim run --kafka --seed N --shrink
 from __future__ import annotations
 
 import pytest
+from sizes import sized
 
 from logcluster.sim.run import RunOptions, run_seed
 
-SEEDS = range(1, 5)
+SEEDS = sized(small=[1], medium=range(2, 5))
 DURATION_MS = 5_000
 
 

@@ -13,6 +13,8 @@ from logcluster.model.errors import LogClusterError
 from logcluster.sim.process import Process
 from logcluster.sim.world import World, WorldOptions
 
+pytestmark = pytest.mark.medium
+
 SETTINGS = {
     "transactions.partitions": 4,
     "transactions.check_back_delay_ms": 300,

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+from sizes import sized
 
 from logcluster.client.client import Client
 from logcluster.client.context import ClientOptions
@@ -179,7 +180,7 @@ def test_an_idle_client_outlives_all_the_brokers_that_it_started_with(monkeypatc
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [2, 4, *(pytest.param(seed, marks=pytest.mark.long) for seed in (5, 7))])
+@pytest.mark.parametrize("seed", sized(small=[2], medium=[4], long=(5, 7)))
 def test_seeds_with_moves_pass(seed: int) -> None:
     result = run_seed(RunOptions(seed=seed, moves=True, duration_ms=4_000))
     assert result.passed, [str(finding) for finding in result.findings]

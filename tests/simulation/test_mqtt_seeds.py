@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from sizes import sized
 
 from logcluster.sim.ablations.profiles import draw_profile_plan
 from logcluster.sim.run import RunOptions, RunResult, run_seed
@@ -20,7 +21,7 @@ def passes(options: RunOptions) -> RunResult:
     return result
 
 
-@pytest.mark.parametrize("seed", [2, 4, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(5, 9))])
+@pytest.mark.parametrize("seed", sized(small=[2], medium=[4], long=range(5, 9)))
 def test_mqtt_seeds_pass(seed: int) -> None:
     statistics = passes(RunOptions(seed=seed, mqtt=True, duration_ms=DURATION_MS)).statistics
     assert statistics["mqtt.pubcomp.ok"] > 5

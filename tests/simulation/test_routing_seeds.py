@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from sizes import sized
 
 from logcluster.sim.ablations.profiles import draw_profile_plan
 from logcluster.sim.run import RunOptions, run_seed
@@ -19,7 +20,7 @@ def passes(options: RunOptions) -> dict[str, int]:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 9))])
+@pytest.mark.parametrize("seed", sized(small=[1], medium=[2], long=range(3, 9)))
 def test_seeds_pass(seed: int) -> None:
     statistics = passes(RunOptions(seed=seed, routing=True, duration_ms=DURATION_MS))
     assert statistics["routing.publish.ok"] > 10

@@ -17,7 +17,7 @@ from logcluster.testing import Cluster
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 from logcluster.wire.status import error_from_rpc
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.small, pytest.mark.cluster]
 NUMBERS = count()
 PASSWORD = "a password for tests"
 

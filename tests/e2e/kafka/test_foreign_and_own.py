@@ -10,7 +10,7 @@ from kafka_support import Member, Start, clients, new_name, some_records, until,
 from logcluster.client.records import ConsumerRecord
 from logcluster.sync import BlockingClient
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.small, pytest.mark.cluster, pytest.mark.timeout(300)]
 
 RECORDS: list[list[Any]] = [
     [0, 0, "key", "value", [["name", "content"], ["name", "once more"]], 1_700_000_000_001],

@@ -11,7 +11,7 @@ import pytest
 
 from logcluster.testing import InProcessCluster
 
-pytestmark = pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+pytestmark = [pytest.mark.small, pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")]
 REPLY_TO = "amq.rabbitmq.reply-to"
 
 

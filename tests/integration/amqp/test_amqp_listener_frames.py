@@ -23,6 +23,8 @@ from logcluster.runtime.loop_budget import TURN_COST_MAX
 from logcluster.testing import InProcessCluster
 from tests.support.amqp_socket import AmqpSocket, amqp_socket, publish_frames
 
+pytestmark = pytest.mark.small
+
 PUBLISH = encode(1, Basic.Publish)
 
 

@@ -21,7 +21,7 @@ from typer.testing import CliRunner
 from logcluster.cli.app import app
 from logcluster.testing import InProcessCluster
 
-pytestmark = pytest.mark.filterwarnings("ignore:Call to deprecated:DeprecationWarning")  # the SDK calls itself so
+pytestmark = [pytest.mark.small, pytest.mark.filterwarnings("ignore:Call to deprecated:DeprecationWarning")]
 numbers = itertools.count()
 
 

@@ -28,6 +28,8 @@ from logcluster.testing import Cluster, InProcessCluster
 from tests.support.cluster.certificate_files import Files
 from tests.support.mqtt_socket import mqtt_socket
 
+pytestmark = pytest.mark.small
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[InProcessCluster]:

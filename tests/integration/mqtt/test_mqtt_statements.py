@@ -27,6 +27,8 @@ from logcluster.core.mqtt.requests import SEND_IF_NEW, SEND_NEVER, Subscription
 from logcluster.testing import InProcessCluster
 from tests.support.mqtt_socket import MqttSocket, mqtt_socket
 
+pytestmark = pytest.mark.small
+
 PING, PONG = p.Notice(p.PINGREQ), p.Notice(p.PINGRESP)
 MOSQUITTO_DIFFERS = {
     "3_1_0_2_second_connect": "it closes the connection without publishing the will",

@@ -24,6 +24,8 @@ from logcluster.node import Node
 from logcluster.rpc.lane.network import TcpNetwork
 from logcluster.runtime.clock import SystemClock
 
+pytestmark = pytest.mark.small
+
 HOST = "127.0.0.1"
 PORTS = ("grpc", "lane", "http", "kafka", "amqp", "mqtt", "sqs")
 ROUNDS = 4

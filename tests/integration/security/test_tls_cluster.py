@@ -79,6 +79,7 @@ async def enter(client: Any) -> None:
         pass
 
 
+@pytest.mark.small
 async def test_a_leader_may_die_under_producers_of_both_carriers(cluster: Cluster) -> None:
     sent = {transport: [b"%s-%d" % (transport.encode(), number) for number in range(40)] for transport in CARRIERS}
     half_sent = asyncio.Barrier(3)
@@ -109,6 +110,7 @@ async def test_a_leader_may_die_under_producers_of_both_carriers(cluster: Cluste
     await cluster.start(leader)
 
 
+@pytest.mark.small
 @both_carriers
 async def test_a_certificate_of_another_authority_is_refused(
     cluster: Cluster, files: Files, strangers: Files, transport: Transport
@@ -119,6 +121,7 @@ async def test_a_certificate_of_another_authority_is_refused(
     assert "rejected this side's certificate" in await refused(cluster, transport, mixed)
 
 
+@pytest.mark.small
 @both_carriers
 async def test_who_shows_no_certificate_is_refused(cluster: Cluster, files: Files, transport: Transport) -> None:
     assert "or requires one" in await refused(cluster, transport, files.tls())

@@ -26,6 +26,8 @@ from logcluster.testing import Cluster, InProcessCluster
 from tests.support.cluster.certificate_files import Files
 from tests.support.job_workers import eventually
 
+pytestmark = pytest.mark.small
+
 PASSWORD = "a password for tests"
 
 

@@ -46,6 +46,7 @@ def test_survivors_keep_nothing_of_killed_peers_moves_and_former_leaders(rounds,
     churn.assert_no_leaks(one_round, rounds=rounds)
 
 
+@pytest.mark.medium
 def test_planted_leaks_are_named(monkeypatch):
     connection_lost, wants_compaction = AmqpConnection.connection_lost, Compactor._wants_compaction
     churn = Churn(brokers=1)

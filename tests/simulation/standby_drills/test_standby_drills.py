@@ -12,7 +12,7 @@ def _promotions(result: RunResult) -> list[tuple[object, object]]:
     return [(one.facts["cluster"], one.facts["is_forced"]) for one in result.timeline if one.kind == "promoting"]
 
 
-@pytest.mark.parametrize(("seed", "is_forced"), [(2, False), (19, True)])
+@pytest.mark.parametrize(("seed", "is_forced"), [(2, False), pytest.param(19, True, marks=pytest.mark.medium)])
 def test_applications_survive_a_switch_and_the_way_back(seed: int, is_forced: bool) -> None:
     result = run_seed(RunOptions(seed=seed, standby=True, brokers=1, duration_ms=2_000))
     assert result.findings == ()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from sizes import sized
 
 from logcluster.sim.run import RunOptions, run_seed
 
@@ -11,7 +12,7 @@ DURATION_MS = 2_500
 pytestmark = pytest.mark.timeout(600)
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 9))])
+@pytest.mark.parametrize("seed", sized(small=[1], medium=[2], long=range(3, 9)))
 def test_tiering_seeds_pass(seed: int) -> None:
     result = run_seed(RunOptions(seed=seed, tiering=True, moves=seed > 6, duration_ms=DURATION_MS))
     assert [str(finding) for finding in result.findings] == []

@@ -18,6 +18,8 @@ from bench.compare import __main__ as program, charts, installs, rounds, tables
 from bench.compare.results import Measurement, Results, percentile_ms
 from bench.compare.systems import SYSTEMS, Client, Servers, System
 
+pytestmark = pytest.mark.medium
+
 FAST = Measurement("redis", False, 100, 1000, 1, 10_000, 1000, True, [[500, 10_000]], 10, 2, 1, 0, 0)
 PAGE = f"before\n{tables.BEGIN}\nstale\n{tables.END}\nafter\n"
 # Acknowledges ten records in each step, and stores at most as many as its argument says.

@@ -14,6 +14,8 @@ from chaos.kubectl import why_no_pods
 from chaos.targets import pods
 from chaos.targets.pods import POSSIBLE, PodTarget
 
+pytestmark = pytest.mark.medium
+
 KUBECTL = '''#!{python}
 """Answers as kubectl would, of three pods that come back when they are deleted."""
 import json, pathlib, sys, time

@@ -21,6 +21,8 @@ from logcluster.check.checker import check
 from logcluster.check.history import Event, write_history
 from logcluster.check.registry import Anomaly
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture(scope="module")
 def fixture() -> Fixture:

@@ -18,6 +18,8 @@ from chaos.report import write_index, write_report
 from logcluster.check.checker import check
 from logcluster.check.registry import Anomaly, CheckOptions
 
+pytestmark = pytest.mark.medium
+
 LOST = Anomaly("lost-write", "orders-0", "value 'x' is gone", (0, 1), (0,))
 LOOSE: Mapping[str, Any] = {"gap_s_max": 4, "availability_percent_min": 96}
 

@@ -78,6 +78,7 @@ def test_names_are_followed_to_their_definitions() -> None:
     assert damaged == "logcluster.model.tiering.errors.RemoteDataDamaged"
 
 
+@pytest.mark.medium
 def test_no_class_inherits_from_a_compiled_one_that_does_not_allow_it(modules: list[str]) -> None:
     closed = {
         f"{module_name(path)}.{node.name}"

@@ -12,6 +12,8 @@ from support.helm_chart import CHART, ROOT, complaint_about, of_kind, render
 import logcluster
 from logcluster.config import load
 
+pytestmark = pytest.mark.medium
+
 USERS = {"admin": {"passwordSecret": "admin"}}
 EVERYTHING = {
     **USERS,

@@ -17,6 +17,8 @@ from support.cluster.pod_support import ROOT, Object, generated, render
 
 from logcluster.cli.generate.templates import GENERATED
 
+pytestmark = pytest.mark.medium
+
 DOMAIN = "streams.example.net"
 OPTIONS = {
     "namespace": ("--namespace 123", ""),
@@ -72,7 +74,7 @@ def helm(namespace: str, *values: str) -> list[Object]:
         [*command, *(f"--set={one}" for one in values if one)], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
-    return [found for found in yaml.safe_load_all(done.stdout) if found]
+    return [found for found in yaml.load_all(done.stdout, yaml.CSafeLoader) if found]
 
 
 def comparable(objects: list[Object]) -> dict[str, Any]:

@@ -31,6 +31,8 @@ from logcluster.cli.generate.yaml_text import yaml_text
 from logcluster.model.errors import InvalidRequest
 from logcluster.rpc.cluster_secret import read_secrets
 
+pytestmark = pytest.mark.medium
+
 DIGEST = "sha256:" + "a" * 64
 
 

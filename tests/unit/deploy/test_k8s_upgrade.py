@@ -12,6 +12,8 @@ from typer.testing import CliRunner, Result
 import logcluster
 from logcluster.cli.app import app
 
+pytestmark = pytest.mark.medium
+
 HOST = "LOGCLUSTER_LISTENERS_ADVERTISED_HOST"
 VOTERS = "LOGCLUSTER_QUORUM_VOTERS"
 OPTIONS = {"plain": ("--controllers", "3", "--storage-class", "fast"), "external": ("--external-domain", "a.example")}

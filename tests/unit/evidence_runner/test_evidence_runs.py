@@ -15,6 +15,8 @@ import pytest
 
 from evidence.ledger import LEDGER, Ledger
 
+pytestmark = pytest.mark.medium
+
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = """
 import pathlib, sys

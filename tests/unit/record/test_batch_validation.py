@@ -229,6 +229,7 @@ def test_header_limit_of_a_record_is_inclusive() -> None:
         check_deeply(with_headers(HEADERS_PER_RECORD_MAX + 1))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("codec", [codec for codec in CODECS if codec is not Compression.NONE])
 def test_batch_that_would_decompress_beyond_the_limit_is_refused_unbuilt(codec: Compression) -> None:
     fields = ReferenceBatch(records=[ReferenceRecord(0, 1_000)], compression=codec)
@@ -253,6 +254,7 @@ def test_flood_of_headers_in_one_record_is_refused_before_they_become_objects(re
     assert_refused_within(data, read=read, size_bytes_max=4 * len(body))
 
 
+@pytest.mark.medium
 def test_flood_of_headers_over_many_records_is_refused() -> None:
     record_count, header_count = 2_000, 1_000
     records = [

@@ -11,6 +11,8 @@ import pytest
 
 from logcluster.sim.campaign import CampaignFailed, Job, JobList, Outcome, WorkerPool
 
+pytestmark = pytest.mark.medium
+
 FAKE_WORKER = """
 import asyncio, itertools, os, signal, threading, time
 from logcluster.sim.crash_points.branching import Branches

@@ -16,6 +16,8 @@ from logcluster.sim.faults.plan import Fault, Plan
 from logcluster.sim.timeline import TimelineEntry
 from logcluster.sim.world import World, WorldOptions
 
+pytestmark = pytest.mark.medium
+
 SETTINGS = {"data.checkpoint_interval_ms": 200, "broker.session_timeout_ms": 1_000}
 
 

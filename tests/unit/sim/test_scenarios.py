@@ -20,6 +20,7 @@ def test_nothing_is_found_with_the_safeguard(name: str) -> None:
     assert [str(finding) for finding in SCENARIOS[name].run(ablated=False)] == []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_damage_is_found_without_the_safeguard(name: str) -> None:
     scenario = SCENARIOS[name]

@@ -23,6 +23,8 @@ from logcluster.sim.workload.options import HostileOptions, TopicOptions
 from logcluster.sim.world import World
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 
+pytestmark = pytest.mark.medium
+
 ONLY_EXPENSIVE = WorkloadOptions(
     topics=(TopicOptions(name="strict", partitions=1, config={}),),
     producers=(),

@@ -21,6 +21,8 @@ from logcluster.sim.workload.kafka.options import (
 from logcluster.sim.workload.options import TopicOptions
 from logcluster.sim.world import World, WorldOptions
 
+pytestmark = pytest.mark.medium
+
 TOPIC = TopicOptions(name="topic-0", partitions=1, config={"segment.ms": "100"})
 TRANSFER = KafkaTransferOptions(name="kafka-transfer-0", transactional_id="kafka-0", interval_ms=20)
 RIVAL = replace(TRANSFER, name="kafka-transfer-1")
