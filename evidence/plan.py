@@ -161,15 +161,15 @@ def _suites(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
 
 
 def _simulator(seed: int) -> Iterator[Part]:
-    for number, names in _shards(ABLATIONS, 3):
+    for label, names in _shards(ABLATIONS, 3):
         step = _step("logcluster sim ablate --known -o json", *names)
-        yield Part(f"ablations/{number}", [step], 5, read=readers.counted("ablations caught", len(names)))
+        yield Part(f"ablations/{label}", [step], 5, read=readers.counted("ablations caught", len(names)))
     first = seed * 10_000
     for number, workloads in enumerate(_combinations(random.Random(seed)), 1):
         flags = " ".join(f"--{workload}" for workload in workloads)
         yield _seeds(f"sim-combined/{number:02}", flags, range(first, first + COMBINED_SEEDS), minutes=2)
         first += COMBINED_SEEDS
-    for workload, count in {"default": 600, **dict.fromkeys(WORKLOADS, 200), "mixed": 200}.items():
+    for workload, count in (("default", 600), *((name, 200) for name in (*WORKLOADS, "mixed"))):
         yield from _seeds_of_workload("sim", workload, range(first, first + count))
         first += count
     for workload, seeds in FIXED_SEEDS.items():
