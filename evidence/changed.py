@@ -17,6 +17,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from evidence.git import Refused, git, uncommitted
+from evidence.ledger import CODE
 
 OUTSIDE_THE_GATE: Final = ("tests/differential/", "tests/kubelet/")
 COMMIT_FILES_MAX: Final = 40
@@ -29,10 +30,11 @@ _IMPORT: Final = re.compile(r"^\s*import ([\w.]+)", re.MULTILINE)
 
 def changed_files(root: Path, base: str | None) -> list[str]:
     """The differences from `base`. By default, the uncommitted ones, or if there are none, those of the last commit."""
-    dirty = uncommitted(root)
+    dirty = uncommitted(root, *CODE)
     if base is None and dirty:
         return dirty
-    committed = git(root, "diff", "--name-only", "--no-renames", "-z", f"{base or 'HEAD~'}...HEAD", "--")
+    span = f"{base or 'HEAD~'}...HEAD"
+    committed = git(root, "diff", "--name-only", "--no-renames", "-z", "--end-of-options", span, "--")
     return sorted({*dirty, *committed})
 
 
@@ -110,7 +112,7 @@ def main(root: Path, base: str | None = None) -> int:
         changed = changed_files(root, base)
         tests = tests_of(root, changed)
     except Refused as error:
-        print(f"error: {error}", file=sys.stderr)
+        print(f"error: {error}\nhint: name a commit to compare with; a shallow clone may lack it", file=sys.stderr)
         return 2
     print(f"changed files: {len(changed)}; their test files: {len(tests)}", file=sys.stderr)
     for test in tests:

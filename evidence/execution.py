@@ -130,7 +130,9 @@ class Runner:
         finally:
             for attempt in list(self._running):
                 self._stop(attempt)
-        print(f"Ran for {(time.perf_counter() - began_s) / 60:.0f} minutes.")
+        left_count = sum(self._ledger.state(part.name) == "pending" for part in parts)
+        left = f" Parts that did not fit: {left_count}." if left_count and not self.signals else ""
+        print(f"Ran for {(time.perf_counter() - began_s) / 60:.0f} minutes.{left}")
 
     def _start_what_fits(self, waiting: list[Part]) -> None:
         """A single-core part may overtake others to use an idle core, but only beside a part whose turn it was."""
@@ -146,13 +148,20 @@ class Runner:
         return len(together) == 1 or (len(together) <= self._jobs and all(one.is_single_core for one in together))
 
     def _record(self, attempt: Attempt, state: State, note: str) -> None:
-        require_committed(self._root)
-        if (commit := tested_commit(self._root)) != self._ledger.commit:
-            raise Refused(f"the code changed while {attempt.part.name} ran, so its result was discarded")
+        """A failure is recorded even if the checkout has changed: the part itself may have left the file."""
+        if state != "failed":
+            self._require_same_code(attempt)
         now, seconds = datetime.now(UTC).replace(microsecond=0), round(attempt.elapsed_s)
-        self._ledger.add(Result(now, commit, attempt.part.name, state, seconds, attempt.figures, note))
+        self._ledger.add(Result(now, self._ledger.commit, attempt.part.name, state, seconds, attempt.figures, note))
         where = f"; see {attempt.log.relative_to(self._root)}" if note and attempt.log.exists() else ""
         print(summary.line(attempt.part, self._ledger) + where, flush=True)
+        if state == "failed":
+            self._require_same_code(attempt)
+
+    def _require_same_code(self, attempt: Attempt) -> None:
+        require_committed(self._root)
+        if tested_commit(self._root) != self._ledger.commit:
+            raise Refused(f"the code changed while {attempt.part.name} ran")
 
     def _pause(self) -> None:
         """Sleep, and reap adopted processes: tests wait for them to disappear."""

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -14,13 +14,13 @@ from evidence.git import Refused, git, uncommitted
 from evidence.part import Part
 
 LEDGER: Final = "evidence/ledger.jsonl"
-CODE: Final = (".", f":(exclude){LEDGER}", ":(exclude,glob)*.md", ":(exclude,glob)docs/**")
-"""Committing results, or writing about them, must not start a new run."""
+CODE: Final = (".", f":(exclude){LEDGER}")
+"""Everything but the results themselves. The documentation counts, because tests run its examples."""
 State = Literal["passed", "partial", "skipped", "failed"]
 
 
 def tested_commit(root: Path) -> str:
-    """The last commit that changed the code."""
+    """The last commit that changed more than the ledger."""
     return git(root, "log", "-1", "-z", "--format=%H", "--", *CODE)[0][:10]
 
 
@@ -32,7 +32,7 @@ def require_committed(root: Path) -> None:
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     """One finished attempt at a part; a line of the ledger."""
 
-    finished: datetime
+    finished: Annotated[datetime, msgspec.Meta(tz=True)]
     commit: str
     part: str
     state: State
@@ -41,18 +41,22 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     note: str = ""
 
 
+def _read(path: Path) -> Iterator[Result]:
+    for number, line in enumerate(path.read_bytes().splitlines() if path.exists() else (), 1):
+        try:
+            yield msgspec.json.decode(line, type=Result)
+        except msgspec.DecodeError as error:
+            raise Refused(f"{LEDGER}:{number} is damaged ({error}); repair it, or restore the file from git") from None
+
+
 class Ledger:
     """All results, oldest first. Lines are only appended, so that git can merge the ledgers of two clones."""
 
     def __init__(self, root: Path) -> None:
         self.commit = tested_commit(root)
         self._path = root / LEDGER
-        try:
-            stored = msgspec.json.Decoder(Result).decode_lines(self._path.read_bytes() if self._path.exists() else b"")
-        except msgspec.DecodeError as error:
-            raise Refused(f"{LEDGER} is damaged ({error}); repair the line, or restore the file from git") from None
         self._results: dict[str, list[Result]] = defaultdict(list)
-        for result in sorted(stored, key=lambda result: result.finished):
+        for result in sorted(_read(self._path), key=lambda result: result.finished):
             self._results[result.part].append(result)
 
     def add(self, result: Result) -> None:

@@ -67,12 +67,12 @@ def root(tmp_path: Path) -> Path:
 def test_a_clone_continues_until_the_code_changes(root: Path) -> None:
     plan, clone = "part('a', read=readers.counted('seeds', 1200)), part('b')", root.parent / "two"
     run(root, plan, "a", status=3)
-    shell(root, f"echo prose > README.md; {COMMIT}; git clone -q . ../two")
+    shell(root, f"{COMMIT}; git clone -q . ../two")
     run(clone, plan, status=0)
     assert ran(clone) == "b"
     table = run(clone, plan, "--table", status=0)
     assert Ledger(clone).commit in table and "| `a` | 1 passed | 1,200 seeds |" in table
-    shell(clone, f"echo code > evidence/a.py; {COMMIT}")
+    shell(clone, f"echo 'A tested example' > README.md; {COMMIT}")
     assert states(clone, "ab") == ["pending", "pending"]
 
 
@@ -126,7 +126,7 @@ def test_it_continues_after_a_failure_and_never_forgets_it(root: Path) -> None:
 def test_what_did_not_run_is_named_and_has_not_passed(root: Path) -> None:
     plan = """part('a', 'exit 3'), part('b', missing=lambda: ['go']), part('c', minutes=999),
         part('d', read=lambda *_: Coverage(omitted=['test_x']))"""
-    run(root, plan, "--minutes", "99", status=3)
+    assert "did not fit: 1" in run(root, plan, "--minutes", "99", status=3)
     assert states(root, "abcd") == ["skipped", "skipped", "pending", "partial"]
     verdict = run(root, plan, status=0).partition("Passed on commit")[2]
     assert all(reason in verdict for reason in ("needs a tool", "needs go", "skipped tests in test_x"))
@@ -145,6 +145,19 @@ def test_uncommitted_code_is_refused(root: Path, change: str) -> None:
 def test_a_change_during_a_part_discards_its_result(root: Path, change: str) -> None:
     run(root, f"part('a', {change!r})", status=2)
     assert not (root / LEDGER).exists()
+
+
+def test_a_failure_that_leaves_a_file_is_recorded(root: Path) -> None:
+    assert "core.123" in run(root, "part('a', 'touch core.123; exit 1'), part('b')", status=2)
+    assert states(root, "ab") == ["failed", "pending"]
+
+
+@pytest.mark.parametrize(("old", "new"), [('Z"', '"'), ("}", "")])
+def test_a_damaged_line_of_the_ledger_is_named(root: Path, old: str, new: str) -> None:
+    run(root, "part('a')", status=0)
+    line = (root / LEDGER).read_text()
+    (root / LEDGER).write_text(line + line.replace(old, new))
+    assert f"{LEDGER}:2 " in run(root, "part('a')", status=2)
 
 
 def test_only_single_core_parts_run_together(root: Path) -> None:
