@@ -44,7 +44,12 @@ def logcluster_options() -> Mapping[str, Any]:
 def logcluster_cluster(
     request: pytest.FixtureRequest, logcluster_options: Mapping[str, Any]
 ) -> Iterator[InProcessCluster]:
-    """A fresh three-broker cluster in this process, which `logcluster.connect()` reaches by default."""
+    """A fresh three-broker cluster in this process, which `logcluster.connect()` reaches by default.
+
+    Args:
+        request: The test, whose `logcluster` markers override the options.
+        logcluster_options: The fixture with the arguments of `InProcessCluster`.
+    """
     from logcluster.testing.in_process import InProcessCluster
 
     options = dict(logcluster_options)

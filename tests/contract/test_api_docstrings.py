@@ -73,9 +73,11 @@ def class_problems(node):
         yield f"{node.name} has no docstring"
     for member, following in pairwise([*node.body, None]):
         if isinstance(member, ast.FunctionDef | ast.AsyncFunctionDef):
+            if "overload" in map(ast.unparse, member.decorator_list):
+                continue
             if member.name == "__init__" and entries(docstring, "Args") not in ([], parameters(member)):
                 yield f"{node.name}: Args must list {parameters(member)}"
-            if member.name[0] != "_" and "overload" not in map(ast.unparse, member.decorator_list):
+            if member.name[0] != "_":
                 yield from function_problems(member)
         elif isinstance(member, ast.AnnAssign) and member.target.id[0] != "_" and not isinstance(following, ast.Expr):
             yield f"{member.target.id} has no docstring"
