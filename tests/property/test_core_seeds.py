@@ -77,6 +77,7 @@ def test_replication_keeps_its_promises(chunk: int) -> None:
         require_passed(run_replication_seed(seed))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "seeds", [range(15), pytest.param(range(15, 300), marks=pytest.mark.long)], ids=["few", "many"]
 )

@@ -22,6 +22,8 @@ from logcluster.sim.faults.kinds import FaultKind
 from logcluster.sim.faults.plan import Fault, Plan
 from logcluster.sim.report import FoundProblem
 
+pytestmark = pytest.mark.medium
+
 FAKE_WORKER = """
 import os
 from dataclasses import dataclass

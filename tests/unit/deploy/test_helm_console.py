@@ -7,6 +7,8 @@ import pytest
 import yaml
 from support.helm_chart import CHART, complaint_about, of_kind, render
 
+pytestmark = pytest.mark.medium
+
 NAME = "logcluster-console"
 USERS = {"admin": {"passwordSecret": "admin"}}
 MUTUAL = {"enabled": True, "clientAuth": "required"}

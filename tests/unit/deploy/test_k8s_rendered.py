@@ -36,7 +36,7 @@ VERSIONS = ("1.27", "1.37")
 """The oldest with StatefulSet ordinals switched on, and the newest schemas there are."""
 FOREIGN = "cert-manager.io/"
 
-pytestmark = pytest.mark.usefixtures("_kubectl")
+pytestmark = [pytest.mark.medium, pytest.mark.usefixtures("_kubectl")]
 
 
 @pytest.fixture(scope="module")

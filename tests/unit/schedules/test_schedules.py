@@ -115,6 +115,7 @@ async def test_a_batch_is_not_sent_before_the_next_leader_would_know_of_it():
         assert world.target.values() == [b"one"]
 
 
+@pytest.mark.medium
 @in_virtual_time
 async def test_of_many_records_only_the_next_ones_are_in_memory(monkeypatch):
     monkeypatch.setattr(keeper_module, "TIMELINE_SIZE_BYTES_MAX", 64 * 1024)

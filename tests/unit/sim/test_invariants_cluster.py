@@ -28,6 +28,8 @@ from logcluster.sim.invariants.view import active_term_of, hosted_partitions
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.storage.raft_store import RaftStore
 
+pytestmark = pytest.mark.medium
+
 # -- metadata ---------------------------------------------------------------------------------------------------------
 
 

@@ -14,6 +14,8 @@ from logcluster.sim.regressions import Regression, load_regressions, run_regress
 from logcluster.sim.regressions.regressions import DIRECTORY
 from logcluster.sim.report import read_replay
 
+pytestmark = pytest.mark.medium
+
 REGRESSIONS = load_regressions()
 SLOW = {
     "back-from-an-eviction-with-commits-waiting",
