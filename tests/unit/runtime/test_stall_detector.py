@@ -79,7 +79,8 @@ def test_a_loop_that_is_held_is_measured_counted_and_told(factory, caplog):
     with asyncio.Runner(loop_factory=factory) as runner:
         runner.run(scene())
     assert list(watch.long_work) == ["broker.a.nested.<locals>.step"]
-    assert watch.longest_work.sum >= 0.2 - IDLE_TICK_S - 0.002, "uvloop counts in milliseconds, from a tick on"
+    # uvloop counts in milliseconds, from a tick that `next_tick` puts up to 1.1 intervals ahead.
+    assert watch.longest_work.sum >= 0.2 - 1.1 * IDLE_TICK_S - 0.002
     told = next(record.getMessage() for record in caplog.records)
     assert told.startswith("event_loop_held duration_ms=") and "work=broker.a.nested.<locals>.step" in told
 
