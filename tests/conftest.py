@@ -55,6 +55,15 @@ def pytest_collection():
         return (yield)
 
 
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Keep a worker's tries to itself. Otherwise a crash gets a second try, and every test waits 40 ms for TCP."""
+    if hasattr(session.config, "workerinput") and (shared := getattr(session.config, "failures_db", None)):
+        from pytest_rerunfailures import StatusDB
+
+        shared.sock.close()
+        session.config.failures_db = StatusDB()
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Say which tests may run again, and after which failures."""
     tries = config.getoption("reruns", None)

@@ -160,3 +160,15 @@ def test_the_second_try_counts_and_is_named_in_every_folder(tmp_path):
     assert failed == [
         f"{module}::test_{name}" for module in modules for name in ("always_late", "lost_before_late_teardown", "words")
     ]
+
+
+def test_a_test_that_kills_its_worker_gets_no_second_try(tmp_path):
+    for name in ("conftest.py", "second_try.py"):
+        shutil.copy(TESTS / name, tmp_path)
+    crash = "import os\ndef test_crash():\n    if not os.path.exists('once'):\n        os.mkdir('once'); os._exit(1)"
+    (tmp_path / "test_planted.py").write_text(crash, encoding="utf-8")
+
+    command = [sys.executable, "-m", "pytest", "-q", "-n", "1", "--reruns", "1", "--rootdir", "."]
+    finished = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    assert finished.returncode == 1 and "1 failed in" in finished.stdout, finished.stdout
