@@ -116,7 +116,7 @@ class Metadata:
         name = self._name(after)
         is_last_resort = (
             not before.in_sync_replicas
-            and not before.eligible_leader_replicas
+            and all(self._has_new_disk(image, member) for member in before.eligible_leader_replicas)
             and leader_id in before.last_known_leaders
             and TopicConfig.from_overrides(image.topics[after.topic_id].config).flush_mode == "sync"
         )
@@ -146,6 +146,11 @@ class Metadata:
                 (name, after.leader_epoch, "inactive"),
                 f"{name}: node {leader_id} was elected in epoch {after.leader_epoch} but is not active: {broker}",
             )
+
+    def _has_new_disk(self, image: MetadataImage, broker_id: int) -> bool:
+        """Such a broker loses its eligibility in entries that precede its new registration."""
+        node, registered = self._context.world.nodes[broker_id].node, image.brokers[broker_id]
+        return node is not None and node.logs.identity.directory_id != registered.directory_id
 
     def _check_replaced_disks(self, before: MetadataImage, image: MetadataImage, delta: MetadataDelta) -> None:
         """unsafe-election: a broker that comes with another disk holds nothing, so no list may still name it."""

@@ -20,6 +20,7 @@ REGRESSIONS = load_regressions()
 SLOW = {
     "back-from-an-eviction-with-commits-waiting",
     "deletion-inside-a-batch",
+    "eligible-replica-with-a-new-disk",
     "one-partition-without-leader",
     "leaving-while-being-lost",
     "lost-and-given-back-during-a-read",
