@@ -21,6 +21,7 @@ SLOW = {
     "back-from-an-eviction-with-commits-waiting",
     "deletion-inside-a-batch",
     "eligible-replica-with-a-new-disk",
+    "expiry-after-a-clock-skew",
     "one-partition-without-leader",
     "leaving-while-being-lost",
     "lost-and-given-back-during-a-read",

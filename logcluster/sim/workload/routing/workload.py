@@ -60,7 +60,7 @@ class RoutingWorkload:
         self._rng = world.stream("workload/routing")
         kinds = {fault.kind for fault in plan.faults}
         self._has_only_kills = kinds <= KILLS
-        self._has_clock_jumps = FaultKind.CLOCK_JUMP in kinds
+        self._has_clock_jumps = FaultKind.CLOCK_JUMP in kinds or FaultKind.CLOCK_SKEW in kinds
         self._fenced_ms = dict.fromkeys(world.nodes, -1)
         self._clients: dict[str, asyncio.Task[None]] = {}
 
