@@ -102,6 +102,8 @@ class Visited:
         await asyncio.sleep(0.3)
         _drop_cancelled_timers(asyncio.get_running_loop())
         counts = take_census({"node": self.node}).counts + live_objects()
+        # The collector lists only the tuples that it still tracks. The census counts those that the node holds.
+        del counts["live objects of builtins.tuple"]
         counts["open files"] = psutil.Process().num_fds()
         return dict(counts)
 
