@@ -113,6 +113,8 @@ class Run:
         self._problems: list[str] = []
         self._fault_number = 0
         self._skipped: dict[str, str] = {}
+        self._being_undone: dict[int, Sequence[int]] = {}
+        """The brokers of each fault that is being undone, by its number."""
         self._late: set[int] = set()
         """Brokers that were not back in time after a fault, which says nothing about how they are."""
         self._began_ns = 0
@@ -390,7 +392,7 @@ class Run:
         if kind.capability in self._skipped:
             self._note(number, fault, "skipped", [], self._skipped[kind.capability])
             return ()
-        brokers = ROLES[fault.role](watch.state.without(fault.spares), rng)
+        brokers = await self._choose(fault, watch, rng)
         if not brokers and fault.role != "clients":
             self._note(number, fault, "skipped", [], f"no broker currently has the role {fault.role}")
             return ()
@@ -411,14 +413,24 @@ class Run:
         self._note(number, fault, "end", brokers, detail)
         return brokers
 
+    async def _choose(self, fault: Fault, watch: ClusterWatch, rng: Random) -> Sequence[int]:
+        """Bind the role. Killing a broker that another fault is restarting would make that restart fail."""
+        while True:
+            brokers = ROLES[fault.role](watch.state.without(fault.spares), rng)
+            if all(set(brokers).isdisjoint(others) for others in self._being_undone.values()):
+                return brokers
+            await asyncio.sleep(0.1)
+
     async def _undo(self, number: int, fault: Fault, active: ActiveFault) -> None:
         timeout_s = UNDO_TIMEOUT_S * (SLOW_TARGET_FACTOR if self.target.is_slow else 1)
+        self._being_undone[number] = active.brokers
         for undo in active.undo:
             try:
                 await asyncio.wait_for(undo(), timeout_s)
             except (FaultFailed, OSError, TimeoutError) as error:
                 self._problems.append(f"fault {number} ({fault.kind}) could not be undone: {error!r}")
                 self._late.update(active.brokers if isinstance(error, TimeoutError) else ())
+        del self._being_undone[number]
 
     def _note(self, number: int, fault: Fault, phase: str, nodes: Sequence[int], detail: str) -> None:
         line = {

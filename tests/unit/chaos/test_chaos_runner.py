@@ -133,6 +133,25 @@ async def test_faults_in_turn_do_not_overlap_however_late_they_are(tmp_path: Pat
     assert target.calls == [("kill", 1), ("start", 1), ("kill", 2), ("start", 2)]
 
 
+async def test_a_fault_waits_for_a_broker_that_another_fault_is_restarting(tmp_path: Path) -> None:
+    is_starting = asyncio.Event()
+
+    class Restarting(SlowTarget):
+        async def start_broker(self, broker_id: int, *, wait: bool = True) -> None:
+            is_starting.set()
+            await super().start_broker(broker_id)
+
+    kill, target = Fault(kind="kill", role="leader", lasts_s=0.01), Restarting()
+    scenario = Scenario(name="twice", description="", topics={"orders": Topic()}, clients=[], faults=[kill])
+    run = Run(scenario, cast("Target", target), tmp_path, seed=1)
+    watch = SimpleNamespace(state=ClusterState(broker_ids=[0, 1, 2], running=[0, 1, 2], leaders={"orders-0": 1}))
+    first = asyncio.create_task(run._strike(kill, watch, NoClients()))
+    await is_starting.wait()
+    await run._strike(kill, watch, NoClients())
+    await first
+    assert target.calls == [("kill", 1), ("start", 1)] * 2
+
+
 async def test_who_is_down_after_every_fault_was_undone_has_ended_by_itself(tmp_path: Path) -> None:
     target = SlowTarget()
     target.directory = tmp_path
