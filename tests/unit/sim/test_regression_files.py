@@ -19,6 +19,7 @@ pytestmark = pytest.mark.medium
 REGRESSIONS = load_regressions()
 SLOW = {
     "back-from-an-eviction-with-commits-waiting",
+    "backlog-beside-an-idle-leader",
     "deletion-inside-a-batch",
     "eligible-replica-with-a-new-disk",
     "expiry-after-a-clock-skew",

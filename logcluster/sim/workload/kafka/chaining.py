@@ -120,9 +120,9 @@ class KafkaLinkActor(KafkaActor):
 
     async def _read(self, fetcher: Fetcher) -> list[ConsumerRecord]:
         """A fetch ends with its segment. With one transaction for each tiny segment, catching up takes too long."""
-        records = await fetcher.poll()
-        while self.is_hurrying and 0 < len(records) < HURRIED_RECORDS_MAX and (more := await fetcher.poll()):
-            records += more
+        records = await fetcher.poll(is_hurrying=self.is_hurrying)
+        while self.is_hurrying and fetcher.has_advanced and len(records) < HURRIED_RECORDS_MAX:
+            records += await fetcher.poll(is_hurrying=True)
         return records
 
     async def _follow_growth(self, cluster: Cluster, member: Member, partition_count: int) -> None:

@@ -66,14 +66,20 @@ class Fetcher:
         partition_size_bytes_max: int,
     ) -> None:
         self.positions = dict(positions)
+        self.has_advanced = False
+        """Whether the last poll moved a position, if only over markers or aborted records."""
         self._epochs = dict.fromkeys(positions, -1)
         self._cluster = cluster
         self._isolation = isolation
         self._max_wait_ms = max_wait_ms
         self._partition_size_bytes_max = partition_size_bytes_max
 
-    async def poll(self) -> list[ConsumerRecord]:
+    async def poll(self, *, is_hurrying: bool = False) -> list[ConsumerRecord]:
         """What every leader has next.
+
+        Args:
+            is_hurrying: do not wait for records while there is a backlog. A poll ends with the last response, so a
+                leader without records would limit the others to one fetch per `max_wait_ms`.
 
         Raises:
             Refused: an offset is out of range, or something else that no other try changes.
@@ -85,7 +91,9 @@ class Fetcher:
             except (ConnectionEnded, Refused):
                 continue
             by_leader.setdefault(connection, []).append((partition, leader))
-        answers = [self._ask(connection, wanted) for connection, wanted in by_leader.items()]
+        max_wait_ms = 0 if is_hurrying and self.has_advanced else self._max_wait_ms
+        self.has_advanced = False
+        answers = [self._ask(connection, wanted, max_wait_ms) for connection, wanted in by_leader.items()]
         records: list[ConsumerRecord] = []
         is_failing = not answers
         for wanted, answer in zip(by_leader.values(), answers, strict=True):
@@ -104,7 +112,9 @@ class Fetcher:
             await self._cluster.process.clock.sleep_ms(BACKOFF_MS)
         return records
 
-    def _ask(self, connection: KafkaConnection, wanted: list[tuple[Partition, PartitionLeader]]) -> asyncio.Future[Any]:
+    def _ask(
+        self, connection: KafkaConnection, wanted: list[tuple[Partition, PartitionLeader]], max_wait_ms: int
+    ) -> asyncio.Future[Any]:
         topics: dict[tuple[str, Any], list[Any]] = {}
         for (topic, index), leader in wanted:
             part = FetchRequest.FetchTopic.FetchPartition(
@@ -117,7 +127,7 @@ class Fetcher:
             topics.setdefault((topic, leader.topic_id), []).append(part)
         request = FetchRequest(
             replica_id=-1,
-            max_wait_ms=self._max_wait_ms,
+            max_wait_ms=max_wait_ms,
             min_bytes=1,
             max_bytes=FETCH_SIZE_BYTES_MAX,
             isolation_level=self._isolation,
@@ -154,6 +164,7 @@ class Fetcher:
             if is_wanted:
                 records += _records(batch, partition, self.positions[partition])
             self.positions[partition], self._epochs[partition] = batch.next_offset, leader_epoch
+            self.has_advanced = True
         return records
 
 

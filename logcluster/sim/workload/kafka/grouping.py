@@ -152,7 +152,7 @@ class KafkaGroupActor(KafkaActor):
         return starts
 
     async def _read(self, fetcher: Fetcher, process: Process) -> None:
-        records = await fetcher.poll()
+        records = await fetcher.poll(is_hurrying=self.is_hurrying)
         if not records:
             if not fetcher.positions:
                 await process.clock.sleep_ms(MAX_WAIT_MS)
