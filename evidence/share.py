@@ -11,7 +11,6 @@ from typing import Final
 from evidence.part import Part
 from evidence.plan import campaign
 
-BUDGET_MINUTES: Final = 120
 ALWAYS: Final = ("gate/*", "ablations/*", "compiled/build", "fuzz-short", "sim-combined/*")
 SHARES: Final = {
     "compiled/unit-*": 3,

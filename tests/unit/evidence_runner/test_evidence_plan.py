@@ -13,7 +13,7 @@ from chaos.scenario import written
 from evidence import readers
 from evidence.part import Coverage, Part
 from evidence.plan import campaign
-from evidence.share import BUDGET_MINUTES, SHARES, full_test
+from evidence.share import SHARES, full_test
 from fuzz.targets import TARGETS
 from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.run import PARTS as WORKLOADS
@@ -69,7 +69,7 @@ def test_the_full_test_has_every_kind_of_part_and_fits_its_budget(commit: str) -
     assert ABLATIONS.keys() <= words(full, "ablations").keys()
     for kind in SHARES:
         assert any(fnmatchcase(name, pattern) for name in names for pattern in kind.split()), kind
-    assert sum(part.minutes / (2 if part.is_single_core else 1) for part in full) <= BUDGET_MINUTES
+    assert sum(part.minutes / (2 if part.is_single_core else 1) for part in full) <= 120
 
     commands = [part.steps[0].command for part in full if part.group == "sim-combined"]
     combinations = [{name for name in WORKLOADS if f"--{name}" in command} for command in commands]

@@ -60,7 +60,7 @@ class RoutingWorkload:
         self._rng = world.stream("workload/routing")
         kinds = {fault.kind for fault in plan.faults}
         self._has_only_kills = kinds <= KILLS
-        self._has_clock_jumps = FaultKind.CLOCK_JUMP in kinds or FaultKind.CLOCK_SKEW in kinds
+        self._has_wrong_clocks = FaultKind.CLOCK_JUMP in kinds or FaultKind.CLOCK_SKEW in kinds
         self._fenced_ms = dict.fromkeys(world.nodes, -1)
         self._clients: dict[str, asyncio.Task[None]] = {}
 
@@ -177,7 +177,7 @@ class RoutingWorkload:
         """Consume everything that is left. Expired messages must arrive although nobody touches their queue."""
         queues = [queue for queue in connection.catalog.view.definitions().queues if queue.owner is None]
         # A message that was published by a clock in the future expires in the future.
-        consumed = [queue for queue in queues if queue.name != EXPIRING or self._has_clock_jumps]
+        consumed = [queue for queue in queues if queue.name != EXPIRING or self._has_wrong_clocks]
         for queue in consumed:
             inbox, consumer = await connection.consume(queue.name, ConsumerOptions())
             inbox.credit = DRAIN_CREDIT
