@@ -5,8 +5,8 @@ for handshakes that start afterwards. A set that cannot be loaded is only counte
 
 asyncio keeps the context that a listener was opened with. That context therefore passes every handshake to the current
 one in its server name callback, which OpenSSL calls even if the client sends no name. Loading into a context that is in
-use does not work: it loses the old key if the new one does not match, and it never removes a CA. gRPC fetches its
-configuration for every handshake, from its own thread, and has no option for session tickets.
+use does not work: it loses the old key if the new one does not match, and it never removes a CA. For gRPC, see
+`grpc_certificate`.
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ from logcluster.config.sections import TlsSection
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
 from logcluster.observability import logs
+from logcluster.rpc.grpc_certificate import CertificateFetcher
 from logcluster.rpc.tls import client_context, load_authorities, load_identity, read_file
-from logcluster.runtime.clock import Clock
+from logcluster.runtime.clock import Clock, block_ms
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
 
@@ -181,17 +182,15 @@ class NodeTls:
         return self._current.client
 
     def grpc_credentials(self) -> grpc.ServerCredentials:
-        """For a grpc server; serves every handshake with what is then current."""
-
-        def fresh() -> grpc.ServerCertificateConfiguration:
-            # Never None ("as before"): tickets are good for one configuration, and a resumed session would let in a
-            # client whose certificate has expired since.
-            return self._current.grpc
-
+        """For one port of a gRPC server, which then serves every handshake with the current certificate."""
+        verifies_clients = self._files.client_auth == "required"
+        fetcher = CertificateFetcher(
+            lambda: self._current.grpc, verifies_clients=verifies_clients, clock=self._clock, block_ms=block_ms
+        )
         return grpc.dynamic_ssl_server_credentials(
-            self._current.grpc,
-            fresh,
-            require_client_authentication=self._files.client_auth == "required",
+            fetcher.served,
+            fetcher,  # type: ignore[arg-type]  # the stubs omit None, which gRPC documents
+            require_client_authentication=verifies_clients,
         )
 
     async def look(self) -> None:

@@ -86,5 +86,5 @@ thread_time_ns = time.thread_time_ns
 
 
 def block_ms(delay_ms: int) -> None:
-    """Block the calling thread, and with it perhaps the event loop: only for a process under test."""
+    """Block the calling thread. Only a failpoint may do this to the event loop."""
     time.sleep(delay_ms / 1000)

@@ -9,6 +9,7 @@ import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import trustme
@@ -24,6 +25,7 @@ from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint
 from logcluster.model.tls import Tls
 from logcluster.rpc.grpc_carrier import build_grpc_server, grpc_channel
+from logcluster.rpc.grpc_certificate import TICKET_LIFETIME_MS
 from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.rpc.node_tls import NodeTls, expiry, load_tls
@@ -199,10 +201,11 @@ def speak_http2(
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-async def test_every_grpc_connection_proves_itself_anew(
+async def test_a_grpc_session_cannot_be_resumed_for_long(
     folder: Folder, authority: trustme.CA, version: ssl.TLSVersion
 ) -> None:
-    tls = node_tls(folder, client_auth="required")
+    clock = Mock(wraps=SystemClock(), monotonic_ms=Mock(return_value=0))
+    tls = NodeTls(folder.section(client_auth="required"), clock=clock, disk=InlineDisk())
     server = build_grpc_server(clock=SystemClock(), credentials=tls.grpc_credentials())
     port = await server.start("127.0.0.1", 0)
     context = client_context(folder.tls())
@@ -210,6 +213,7 @@ async def test_every_grpc_connection_proves_itself_anew(
     context.set_alpn_protocols(["h2"])
     session, _ = await asyncio.to_thread(speak_http2, port, context)
     assert session is not None
+    clock.monotonic_ms.return_value = TICKET_LIFETIME_MS
     # With a resumed session nobody looks at the certificate again, which may have expired meanwhile.
     _, is_resumed = await asyncio.to_thread(speak_http2, port, context, session)
 
@@ -220,6 +224,25 @@ async def test_every_grpc_connection_proves_itself_anew(
         await asyncio.to_thread(speak_http2, port, context)
     await server.stop(0)
     assert is_resumed is False
+
+
+async def test_a_grpc_port_survives_bursts_of_connections_and_serves_a_renewal(
+    folder: Folder, authority: trustme.CA
+) -> None:
+    tls = node_tls(folder)
+    server = build_grpc_server(clock=SystemClock(), credentials=tls.grpc_credentials())
+    port = await server.start("127.0.0.1", 0)
+    context = client_context(folder.tls())
+    context.set_alpn_protocols(["h2"])
+    for _ in range(2):
+        renewed = serial_of(folder.write(authority))
+        await tls.look()
+        assert set(await asyncio.gather(*(serial_number(port, context) for _ in range(50)))) == {renewed}
+    # gRPC can crash if connections arrive while it replaces its configuration. A ticket shows that it did not.
+    session, _ = await asyncio.to_thread(speak_http2, port, context)
+    _, is_resumed = await asyncio.to_thread(speak_http2, port, context, session)
+    await server.stop(0)
+    assert is_resumed is True
 
 
 async def test_a_broken_renewal_keeps_the_old_certificate_and_shows(folder: Folder, authority: trustme.CA) -> None:
