@@ -12,7 +12,7 @@ import pytest
 from support.cluster.certificate_files import Files
 from support.kafka.kafka_wire import frame
 from support.leaks import traffic
-from support.leaks.census import assert_flat, growth, live_objects, take_census
+from support.leaks.census import growth, live_objects, take_census
 from support.leaks.churn import low_limits
 
 import logcluster
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.small
 
 HOST = "127.0.0.1"
 PORTS = ("grpc", "lane", "http", "kafka", "amqp", "mqtt", "sqs")
-ROUNDS = 4
+ROUNDS = (4, 16, 64)
 PATIENCE_S = 60
 
 
@@ -102,18 +102,30 @@ class Visited:
         await asyncio.sleep(0.3)
         _drop_cancelled_timers(asyncio.get_running_loop())
         counts = take_census({"node": self.node}).counts + live_objects()
-        # The collector lists only the tuples that it still tracks. The census counts those that the node holds.
-        del counts["live objects of builtins.tuple"]
         counts["open files"] = psutil.Process().num_fds()
         return dict(counts)
 
-    async def counts_after(self, one_round):
-        counts = []
-        for rounds in (2, ROUNDS, ROUNDS):
-            for _ in range(rounds):
-                await one_round()
-            counts.append(await self.count())
-        return counts
+    async def count_after(self, one_round, rounds):
+        for _ in range(rounds):
+            await one_round()
+        return await self.count()
+
+    async def leaks(self, one_round):
+        """Return a line for each count that grows with the number of rounds.
+
+        Timers add objects too, as the first checkpoint does, but no more of them in a longer interval. What grew is
+        therefore counted again in longer intervals.
+        """
+        last = await self.count_after(one_round, 2)
+        suspects = None
+        for rounds in ROUNDS:
+            counts = [last, *[await self.count_after(one_round, rounds) for _ in range(2)]]
+            last = counts[-1]
+            lines = {line.rpartition(": ")[0]: line for line in growth(counts, rounds=rounds)}
+            suspects = {name: line for name, line in lines.items() if suspects is None or name in suspects}
+            if not suspects:
+                break
+        return "\n".join(suspects.values())
 
 
 def _drop_cancelled_timers(loop):
@@ -145,12 +157,8 @@ async def test_closed_and_dropped_connections_leave_nothing(tmp_path):
     async with running(tmp_path) as visited:
         async with visited.connect() as client:
             await client.admin.create_topic(traffic.TOPIC, partitions=1)
-        counts = await visited.counts_after(visited.visit_all)
-        # A slow machine needs longer to clean up, while a leak stays.
-        deadline_s = asyncio.get_running_loop().time() + PATIENCE_S
-        while growth(counts, rounds=ROUNDS) and asyncio.get_running_loop().time() < deadline_s:
-            counts[-1] = await visited.count()
-    assert_flat(counts, rounds=ROUNDS)
+        report = await visited.leaks(visited.visit_all)
+    assert not report, f"these grow, counted every {ROUNDS[-1]} rounds:\n{report}"
 
 
 async def test_connections_that_stay_open_are_named(tmp_path):
@@ -160,9 +168,10 @@ async def test_connections_that_stay_open_are_named(tmp_path):
         streams.append(await visited.ask("kafka", frame(API_VERSIONS.key, 0, 1)))
 
     async with running(tmp_path) as visited:
-        report = "\n".join(growth(await visited.counts_after(leave_open), rounds=ROUNDS))
+        report = await visited.leaks(leave_open)
         for stream in streams:
             stream.transport.abort()
     assert "open files: " in report
     assert "live objects of ssl.SSLObject: " in report
+    assert "live objects of builtins.list: " in report
     assert "\nobjects of logcluster.api.kafka.connection." in report
