@@ -50,6 +50,11 @@ def registry_url_of(settings: Settings) -> str | None:
     return registry_url_with(addresses_in(settings.bootstrap))
 
 
+def web_connect_timeout_ms(settings: Settings) -> int:
+    """How long a web server connects on behalf of a request. The default is short, because the request waits."""
+    return settings.timeout_ms if settings.has_timeout else 2_000
+
+
 def open_client(settings: Settings, *, transport: str = "lane", connect_ms_max: int | None = None) -> Client:
     """Return a client for a long-running command, for use with `async with`.
 

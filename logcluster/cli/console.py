@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.command import Settings, command
-from logcluster.cli.connection import bootstrap_of, registry_url_of
+from logcluster.cli.connection import bootstrap_of, registry_url_of, web_connect_timeout_ms
 from logcluster.cli.output import note
 from logcluster.cli.passwords import login_options
 from logcluster.cli.web_server import (
@@ -95,6 +95,7 @@ def _connector(settings: Settings) -> Connect:
     def connect(credentials: Credentials) -> tuple[Client, NodePages]:
         client = logcluster.connect(
             bootstrap_of(settings),
+            connect_timeout_ms=web_connect_timeout_ms(settings),
             request_timeout_ms=settings.timeout_ms if settings.has_timeout else REQUEST_TIMEOUT_MS,
             topic_wait_ms=0,
             tls=settings.tls or False,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.command import Settings, command
-from logcluster.cli.connection import bootstrap_of, open_client
+from logcluster.cli.connection import bootstrap_of, open_client, web_connect_timeout_ms
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.output import note
 from logcluster.cli.web_server import (
@@ -89,6 +89,7 @@ def _connect_as(settings: Settings, credentials: Mapping[str, str]) -> Client:
 
     return logcluster.connect(
         bootstrap_of(settings),
+        connect_timeout_ms=web_connect_timeout_ms(settings),
         request_timeout_ms=settings.timeout_ms,
         tls=settings.tls or False,
         **credentials,  # type: ignore[arg-type]

@@ -20,6 +20,8 @@ import httpx
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)</script>\"'{{7*7}}&amp;"
 """Text that shows up as something else, or opens a dialog, wherever it is not escaped."""
+PATIENT = ("--timeout", "60s")
+"""Arguments for tests that log in. Each login makes a new connection, which by default gets two seconds."""
 PHONE = {"width": 360, "height": 740}
 DESKTOP = {"width": 1360, "height": 850}
 

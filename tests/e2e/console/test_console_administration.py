@@ -13,7 +13,7 @@ import uuid
 import pytest
 import pytest_asyncio
 from playwright.async_api import expect
-from support.console import MARKUP, HttpVisitor, check_page, log_in, running_console, text_of
+from support.console import MARKUP, PATIENT, HttpVisitor, check_page, log_in, running_console, text_of
 
 import logcluster
 from logcluster import Acl, AclOperation, QuotaKey, ResourceType
@@ -285,7 +285,7 @@ async def own_console(tmp_path):
     settings = {"security": {"secret_file": str(secret)}}
     async with (
         Cluster(brokers=1, settings=settings, ready_timeout_ms=120_000) as cluster,
-        running_console(cluster.bootstrap) as console,
+        running_console(cluster.bootstrap, *PATIENT) as console,
     ):
         yield cluster, console
 
@@ -420,7 +420,10 @@ async def visit_with_few_rights(page, console, look):
 
 
 async def visit_read_only(cluster):
-    async with running_console(cluster.bootstrap, "--read-only") as console, HttpVisitor(console.url) as visitor:
+    async with (
+        running_console(cluster.bootstrap, *PATIENT, "--read-only") as console,
+        HttpVisitor(console.url) as visitor,
+    ):
         await visitor.log_in("admin", PASSWORD)
         for path in (*PAGES, "users/shop", "topics/orders/settings/retention.ms", "quotas/set"):
             response = await visitor.get(f"/{path}")

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 import pytest_asyncio
 from playwright.async_api import expect
-from support.console import MARKUP, HttpVisitor, check_page, log_in, running_console, text_of
+from support.console import MARKUP, PATIENT, HttpVisitor, check_page, log_in, running_console, text_of
 from support.failing_workers import (
     dead_count,
     fail_with_value,
@@ -234,7 +234,7 @@ async def test_a_read_only_console_offers_and_does_nothing(client, cluster, open
 
 
 async def test_people_see_and_do_only_what_their_rights_allow(open_page):
-    async with Cluster(1) as cluster, running_console(cluster.bootstrap) as console:
+    async with Cluster(1) as cluster, running_console(cluster.bootstrap, *PATIENT) as console:
         async with cluster.client() as client:
             await make_dead_letters(client, "jobs", "open", ["visible error"])
             await make_dead_letters(client, "salaries", "closed", ["secret error"])

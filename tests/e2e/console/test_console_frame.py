@@ -10,7 +10,7 @@ import sys
 import pytest
 from playwright.async_api import expect
 from support.cluster.certificate_files import Files
-from support.console import HttpVisitor, check_page, running_console, text_of
+from support.console import PATIENT, HttpVisitor, check_page, running_console, text_of
 
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 from logcluster.testing import Cluster
@@ -61,7 +61,7 @@ async def test_people_get_their_own_rights_and_never_those_of_the_consoles_certi
     (tmp_path / "secret").write_text("a-secret-of-the-nodes-that-is-long-enough")
     async with (
         Cluster(1, settings=settings, tls=own) as cluster,
-        running_console(cluster.bootstrap, *map(str, arguments)) as console,
+        running_console(cluster.bootstrap, *PATIENT, *map(str, arguments)) as console,
         HttpVisitor(console.url, verify=ssl.create_default_context(cafile=files.ca_file)) as stranger,
     ):
         async with cluster.client() as client:
@@ -95,6 +95,19 @@ async def test_people_get_their_own_rights_and_never_those_of_the_consoles_certi
             await client.admin.set_password("alice", "another password")
             await expect(page.get_by_role("heading", name="Log in")).to_be_visible()
         assert "alice logged in" in console.log and "pass word" not in console.log
+
+
+async def test_the_timeout_option_lets_a_login_wait_for_a_slow_broker():
+    async with Cluster(1) as cluster:
+        async with cluster.client() as client:
+            await client.admin.create_user("root", "root password", superuser=True)
+        async with running_console(cluster.bootstrap, *PATIENT) as console, HttpVisitor(console.url) as visitor:
+            assert (await visitor.get("/topics")).url.path == "/login"
+            await cluster.pause(0)
+            login = asyncio.create_task(visitor.log_in("root", "wrong"))
+            await asyncio.wait([login], timeout=4)
+            await cluster.resume(0)
+            assert "The user name or password is wrong" in text_of(await login)
 
 
 async def test_a_cluster_without_users_is_not_shown_through_a_proxy_unless_allowed(cluster):

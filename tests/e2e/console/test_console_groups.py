@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 import pytest_asyncio
 from playwright.async_api import expect
-from support.console import MARKUP, HttpVisitor, check_page, log_in, running_console, text_of
+from support.console import MARKUP, PATIENT, HttpVisitor, check_page, log_in, running_console, text_of
 
 import logcluster
 from logcluster.model.rights import Acl, AclOperation, ResourceType
@@ -279,7 +279,7 @@ async def test_a_user_who_may_see_only_some_topics_of_a_group(open_page):
                     Acl.allow("User:ann", AclOperation.DESCRIBE, ResourceType.TOPIC, "listed"),
                 ]
             )
-            async with running_console(cluster.bootstrap) as console, HttpVisitor(console.url) as visitor:
+            async with running_console(cluster.bootstrap, *PATIENT) as console, HttpVisitor(console.url) as visitor:
                 page = await open_page(console)
                 await log_in(page, "ann", "another password")
                 for address, text in [

@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 from playwright.async_api import expect
-from support.console import HttpVisitor, check_page, log_in, running_console, text_of
+from support.console import PATIENT, HttpVisitor, check_page, log_in, running_console, text_of
 
 from logcluster import Acl, AclOperation, QuotaKey, ResourceType
 from logcluster.record.builder import build_batch
@@ -132,7 +132,7 @@ async def test_users_get_exactly_their_rights(open_page):
             for user, operation in [("reader", AclOperation.READ), ("writer", AclOperation.WRITE)]:
                 await client.admin.create_user(user, "user password")
                 await client.admin.create_acls([Acl.allow(f"User:{user}", operation, ResourceType.TOPIC, "pay")])
-            async with running_console(cluster.bootstrap) as console, HttpVisitor(console.url) as visitor:
+            async with running_console(cluster.bootstrap, *PATIENT) as console, HttpVisitor(console.url) as visitor:
                 page = await open_page(console)
                 await log_in(page, "writer", "user password")
                 lists = ["messages", "messages?partition=1", "messages/more?q=c", "messages/tail", "messages/download"]

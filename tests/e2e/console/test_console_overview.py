@@ -6,7 +6,7 @@ import os
 
 import pytest
 from playwright.async_api import expect
-from support.console import MARKUP, check_page, log_in, running_console
+from support.console import MARKUP, PATIENT, check_page, log_in, running_console
 
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType
 from logcluster.testing import Cluster
@@ -145,7 +145,7 @@ async def test_a_user_with_few_rights_is_told_what_is_hidden_without_being_denie
                 Acl("User:ann", "*", Permission.ALLOW, AclOperation.READ, kind, PatternType.LITERAL, name)
                 for kind, name in ((ResourceType.TOPIC, "orders"), (ResourceType.GROUP, "workers"))
             )
-        async with running_console(cluster.bootstrap) as console:
+        async with running_console(cluster.bootstrap, *PATIENT) as console:
             page = await open_page(console)
             await log_in(page, "ann", password)
             await expect(page.get_by_role("row", name="orders")).to_contain_text("0/s")
