@@ -118,9 +118,12 @@ class _Console:
             async with asyncio.timeout(limit_ms / 1000):
                 response = await step(visit, self._logins)
         except LoginRequired:
-            notice = "Your session has ended, so nothing was changed." if is_action else ""
-            wanted = None if is_action or not visit.section else visit.here()
-            response = visit.redirect(visit.url("login", next=wanted), notice=notice)
+            response = _to_login(visit, action_notice="Your session has ended, so nothing was changed.")
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) is None or task.cancelling():
+                raise
+            # The viewer's access has ended, and closing its client has cancelled the call.
+            response = _to_login(visit, action_notice="Your session has ended. The change may have been made.")
         except (LogClusterError, InvalidInput) as error:
             response = _error_page(visit, error)
         except TimeoutError:
@@ -172,6 +175,12 @@ def _path_value(value: str | int) -> str | int:
     if value > INTEGER_MAX:
         raise InvalidInput("there is no page at this address", status=404)
     return value
+
+
+def _to_login(visit: Visit, *, action_notice: str) -> Response:
+    if visit.request.method == "POST":
+        return visit.redirect(visit.url("login"), notice=action_notice)
+    return visit.redirect(visit.url("login", next=visit.here() if visit.section else None))
 
 
 def _error_page(visit: Visit, error: Failure) -> Response:

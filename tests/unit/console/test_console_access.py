@@ -47,6 +47,13 @@ async def job(ctx):
     return ctx.redirect(ctx.url("form"))
 
 
+@routes.get("/slow")
+@routes.post("/slow")
+async def slow(ctx):
+    ctx.client.world.calls.put_nowait(None)
+    await ctx.client.unanswered
+
+
 @routes.get("/fault")
 async def fault(ctx):
     raise RuntimeError("an internal detail")
@@ -64,6 +71,7 @@ class World:
         self.attempts = 0
         self.time_ms = 0
         self.job_end = asyncio.Event()
+        self.calls = asyncio.Queue()
         self._tick = asyncio.Event()
 
     def connect(self, credentials):
@@ -94,6 +102,7 @@ class FakeClient:
     def __init__(self, world, credentials):
         self.world, self.admin, self.credentials = world, self, credentials
         self.user = credentials.get("user", "anonymous")
+        self.unanswered = asyncio.get_running_loop().create_future()
 
     async def __aenter__(self):
         self.world.attempts += 1
@@ -102,6 +111,7 @@ class FakeClient:
 
     async def close(self):
         self.world.clients.remove(self)
+        self.unanswered.cancel()
 
     async def who_am_i(self):
         users = self.world.users
@@ -296,6 +306,30 @@ async def test_the_first_user_ends_anonymous_access_and_an_earlier_login_is_wort
         world.users = dict(USERS)
         world.time_ms += viewer.VERIFY_INTERVAL_MS
         assert await user_of(early) is None and world.connected == []
+
+
+@pytest.mark.parametrize("is_action", [False, True])
+async def test_a_request_in_progress_leads_to_the_login_when_its_access_ends(start, is_action):
+    async with start() as (world, visitor):
+        request = asyncio.create_task(
+            visitor().submit("/slow", form_page="/form") if is_action else visitor().get("/slow")
+        )
+        await world.calls.get()
+        world.users = USERS
+        await world.advance(viewer.VERIFY_INTERVAL_MS)
+        await asyncio.wait([request])
+        assert not request.cancelled()
+        assert request.result().url.path == "/login"
+        assert ("may have been made" in text_of(request.result())) == is_action
+
+
+async def test_a_request_that_the_server_cancels_is_not_answered(start):
+    async with start() as (world, visitor):
+        request = asyncio.create_task(visitor().get("/slow"))
+        await world.calls.get()
+        request.cancel()
+        await asyncio.wait([request])
+        assert request.cancelled()
 
 
 async def test_deleting_the_last_user_opens_the_console_at_once(start):
