@@ -3,10 +3,8 @@
 Invariant: the files in use are one consistent set. A new set is loaded separately and replaces the old one as a whole,
 for handshakes that start afterwards. A set that cannot be loaded is only counted and logged.
 
-asyncio keeps the context that a listener was opened with. That context therefore passes every handshake to the current
-one in its server name callback, which OpenSSL calls even if the client sends no name. Loading into a context that is in
-use does not work: it loses the old key if the new one does not match, and it never removes a CA. For gRPC, see
-`grpc_certificate`.
+Loading into a context that is in use does not work: it loses the old key if the new one does not match, and it never
+removes a CA. `listener_context` and `grpc_certificate` pass each handshake to the current set instead.
 """
 
 from __future__ import annotations
@@ -24,6 +22,7 @@ from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
 from logcluster.observability import logs
 from logcluster.rpc.grpc_certificate import CertificateFetcher
+from logcluster.rpc.listener_context import ListenerContext, empty_server_context
 from logcluster.rpc.tls import client_context, load_authorities, load_identity, read_file
 from logcluster.runtime.clock import Clock, block_ms
 from logcluster.runtime.disk import DiskExecutor
@@ -101,11 +100,7 @@ def load_tls(files: TlsSection) -> LoadedTls:
 
 
 def _server_context(files: TlsSection) -> ssl.SSLContext:
-    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    server.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Tickets would let a client resume that an authority no longer stands for; connections here live long.
-    server.num_tickets = 0
-    server.options |= ssl.OP_NO_TICKET
+    server = empty_server_context()
     load_identity(server, files.cert_file, files.key_file, prefix=PREFIX)
     if files.client_auth == "required":
         load_authorities(server, files.ca_file, prefix=PREFIX)
@@ -155,9 +150,8 @@ class NodeTls:
         self.reload_failures = 0
         """Looks at the files that found something which cannot be used."""
         self._current = load_tls(files)
-        self.server_context = self._current.server
+        self.server_context = self._listener_context(ssl.CERT_REQUIRED)
         """For the lane's listener; serves every handshake with what is then current."""
-        self.server_context.sni_callback = self._serve_current
         self._tell(is_reload=False)
 
     @property
@@ -166,16 +160,8 @@ class NodeTls:
         return self._current.expires_at_s
 
     def http_context(self) -> ssl.SSLContext:
-        """For the HTTP port. Nobody has to have a certificate there: probes have none.
-
-        Raises:
-            InvalidConfig: a file has become bad.
-        """
-        context = _server_context(self._files)
-        if context.verify_mode is ssl.CERT_REQUIRED:
-            context.verify_mode = ssl.CERT_OPTIONAL
-        context.sni_callback = self._serve_current
-        return context
+        """For the HTTP port. Nobody has to have a certificate there: probes have none."""
+        return self._listener_context(ssl.CERT_OPTIONAL)
 
     def client_context(self) -> ssl.SSLContext:
         """For the next connection to another node."""
@@ -213,8 +199,9 @@ class NodeTls:
             return None
         return load_tls(self._files)
 
-    def _serve_current(self, connection: ssl.SSLObject | ssl.SSLSocket, _name: str | None, _context: object) -> None:
-        connection.context = self._current.server
+    def _listener_context(self, with_client_auth: ssl.VerifyMode) -> ssl.SSLContext:
+        verify_mode = with_client_auth if self._files.client_auth == "required" else ssl.CERT_NONE
+        return ListenerContext(lambda: self._current.server, verify_mode=verify_mode, clock=self._clock)
 
     def _tell(self, *, is_reload: bool) -> None:
         path, expires, client_auth = self._files.cert_file, self._until(), self._files.client_auth

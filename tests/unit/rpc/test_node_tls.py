@@ -226,6 +226,35 @@ async def test_a_grpc_session_cannot_be_resumed_for_long(
     assert is_resumed is False
 
 
+def resume_tls_1_2(port, context, session=None):
+    """Close cleanly, because OpenSSL otherwise removes the session from the server's cache."""
+    plain = socket.create_connection(("127.0.0.1", port), timeout=10)
+    with context.wrap_socket(plain, server_hostname="localhost", session=session) as connection:
+        found = connection.session, connection.session_reused
+        connection.unwrap()
+    return found
+
+
+@pytest.mark.parametrize("listener", ["lane", "http"])
+async def test_a_cached_session_ends_after_a_minute_and_with_its_authority(folder, other, listener):
+    clock = Mock(wraps=SystemClock(), monotonic_ms=Mock(return_value=0))
+    tls = NodeTls(folder.section(client_auth="required"), clock=clock, disk=InlineDisk())
+    served = tls.http_context() if listener == "http" else tls.server_context
+    context = client_context(folder.tls())
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    async with await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", ssl=served) as server:
+        port = server.sockets[0].getsockname()[1]
+        session, _ = await asyncio.to_thread(resume_tls_1_2, port, context)
+        clock.monotonic_ms.return_value = TICKET_LIFETIME_MS
+        session, is_resumed = await asyncio.to_thread(resume_tls_1_2, port, context, session)
+        assert not is_resumed
+
+        folder.ca_file.write_bytes(other.cert_pem.bytes())
+        await tls.look()
+        with pytest.raises(OSError):
+            await asyncio.to_thread(resume_tls_1_2, port, context, session)
+
+
 async def test_a_grpc_port_survives_bursts_of_connections_and_serves_a_renewal(
     folder: Folder, authority: trustme.CA
 ) -> None:
