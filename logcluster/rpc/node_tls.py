@@ -134,6 +134,21 @@ def expiry(certificates: bytes) -> float:
         raise InvalidConfig(f"{PREFIX}cert_file: no readable certificate: {error}") from error
 
 
+def _has_key_for_grpc(certificates: bytes) -> bool:
+    """Whether gRPC's TLS library accepts signatures by the key of the first certificate (gRPC issue 24252)."""
+    from cryptography import x509
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+    try:
+        key = x509.load_pem_x509_certificate(certificates).public_key()
+    except (UnsupportedAlgorithm, ValueError):
+        return False
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1)
+    return isinstance(key, rsa.RSAPublicKey)
+
+
 class NodeTls:
     """The certificate of one node. Inside `async with`, it is reloaded when its files change.
 
@@ -211,6 +226,9 @@ class NodeTls:
             log.info("tls_certificate_reloaded", cert_file=path, expires=expires, client_auth=client_auth)
         else:
             log.info("tls_certificate_loaded", cert_file=path, expires=expires, client_auth=client_auth)
+        if not _has_key_for_grpc(self._current.contents.certificate):
+            hint = "gRPC handshakes fail with this type of key; use an RSA, P-256 or P-384 key"
+            log.warning("tls_key_unsupported", cert_file=path, hint=hint)
 
     def _until(self) -> str:
         return datetime.fromtimestamp(self.expires_at_s, tz=UTC).isoformat()

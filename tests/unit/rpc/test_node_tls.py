@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import grpc
 import pytest
 import trustme
 from cryptography import x509
-from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from logcluster.config.sections import TlsSection
@@ -47,6 +49,25 @@ class Folder:
         self.key_file.write_bytes(issued.private_key_pem.bytes())
         self.ca_file.write_bytes(authority.cert_pem.bytes())
         return issued
+
+    def replace_key(self, authority, key):
+        """Issue the same certificate for a type of key that trustme does not offer."""
+        old = x509.load_pem_x509_certificate(self.cert_file.read_bytes())
+        builder = x509.CertificateBuilder(
+            issuer_name=old.issuer,
+            subject_name=old.subject,
+            public_key=key.public_key(),
+            serial_number=x509.random_serial_number(),
+            not_valid_before=old.not_valid_before_utc,
+            not_valid_after=old.not_valid_after_utc,
+            extensions=list(old.extensions),
+        )
+        signer = serialization.load_pem_private_key(authority.private_key_pem.bytes(), None)
+        pem = serialization.Encoding.PEM
+        self.cert_file.write_bytes(builder.sign(signer, hashes.SHA256()).public_bytes(pem))
+        self.key_file.write_bytes(
+            key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+        )
 
     def section(self, **more: Any) -> TlsSection:
         return TlsSection(cert_file=str(self.cert_file), key_file=str(self.key_file), ca_file=str(self.ca_file), **more)
@@ -272,6 +293,37 @@ async def test_a_grpc_port_survives_bursts_of_connections_and_serves_a_renewal(
     _, is_resumed = await asyncio.to_thread(speak_http2, port, context, session)
     await server.stop(0)
     assert is_resumed is True
+
+
+KEYS = {
+    "rsa": lambda: rsa.generate_private_key(65537, 2048),
+    "p256": lambda: ec.generate_private_key(ec.SECP256R1()),
+    "p384": lambda: ec.generate_private_key(ec.SECP384R1()),
+    "p521": lambda: ec.generate_private_key(ec.SECP521R1()),
+    "ed25519": ed25519.Ed25519PrivateKey.generate,
+}
+
+
+@pytest.mark.parametrize("is_renewal", [False, True])
+@pytest.mark.parametrize("kind", KEYS)
+async def test_a_node_warns_of_exactly_the_keys_that_grpc_cannot_use(folder, authority, caplog, kind, is_renewal):
+    tls = node_tls(folder)
+    folder.replace_key(authority, KEYS[kind]())
+    if is_renewal:
+        await tls.look()
+    else:
+        tls = node_tls(folder)
+    server = build_grpc_server(clock=SystemClock(), credentials=tls.grpc_credentials())
+    port = await server.start("127.0.0.1", 0)
+    files = (folder.ca_file, folder.key_file, folder.cert_file)
+    credentials = grpc.ssl_channel_credentials(*(path.read_bytes() for path in files))
+    async with grpc.aio.secure_channel(f"localhost:{port}", credentials) as channel:
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await channel.unary_unary("/no.Such/Method")(b"")
+    await server.stop(0)
+    has_connected = caught.value.code() == grpc.StatusCode.UNIMPLEMENTED
+    assert has_connected == (kind in ("rsa", "p256", "p384"))
+    assert ("tls_key_unsupported" in caplog.text) != has_connected
 
 
 async def test_a_broken_renewal_keeps_the_old_certificate_and_shows(folder: Folder, authority: trustme.CA) -> None:
