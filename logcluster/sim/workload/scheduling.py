@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord, ScheduleAck
-from logcluster.model.errors import LogClusterError, TopicAlreadyExists
+from logcluster.model.errors import LogClusterError, TopicAlreadyExists, UnavailableError
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.findings import Finding
 from logcluster.sim.workload.actor import Actor
@@ -68,6 +68,11 @@ class Schedules:
                 yield "schedule-early", f"{value} was delivered at {times[0]} but was due at {self.due_ms[value]}"
 
 
+def _is_final(error: LogClusterError) -> bool:
+    """Whether an echo of the request is rejected too. It may succeed once a full disk has room again."""
+    return error.definite and not error.retriable and not isinstance(error, UnavailableError)
+
+
 class SchedulingActor(Actor):
     """Schedules records some seconds ahead, and cancels many of them."""
 
@@ -106,8 +111,7 @@ class SchedulingActor(Actor):
             ack = await producer.send(SCHEDULED_TOPIC, value.encode(), value.encode(), delay_ms=delay_ms)
         except LogClusterError as error:
             self.ledger.count("schedule", type(error).__name__)
-            # What was refused for a while may arrive once more, and be taken then.
-            fates[value] = "refused" if error.definite and not error.retriable else "unknown"
+            fates[value] = "refused" if _is_final(error) else "unknown"
             return
         assert isinstance(ack, ScheduleAck)
         self.ledger.count("schedule", "ok")
@@ -121,7 +125,7 @@ class SchedulingActor(Actor):
             await producer.cancel(ack.schedule_id)
         except LogClusterError as error:
             self.ledger.count("cancel", type(error).__name__)
-            if error.definite:
+            if _is_final(error):
                 fates[value] = "kept"
             return
         self.ledger.count("cancel", "ok")

@@ -21,6 +21,7 @@ SLOW = {
     "back-from-an-eviction-with-commits-waiting",
     "backlog-beside-an-idle-leader",
     "deletion-inside-a-batch",
+    "echo-after-a-full-disk",
     "eligible-replica-with-a-new-disk",
     "expiry-after-a-clock-skew",
     "one-partition-without-leader",
