@@ -22,6 +22,7 @@ from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
 from logcluster.observability import logs
 from logcluster.rpc.grpc_certificate import CertificateFetcher
+from logcluster.rpc.grpc_keys import KEY_HINT, UNUSABLE_KEY, KeySupport, key_support
 from logcluster.rpc.listener_context import ListenerContext, empty_server_context
 from logcluster.rpc.tls import client_context, load_authorities, load_identity, read_file
 from logcluster.runtime.clock import Clock, block_ms
@@ -53,6 +54,7 @@ class LoadedTls:
     grpc: grpc.ServerCertificateConfiguration
     expires_at_s: float
     """Seconds since 1970, of the certificate of the chain that expires first."""
+    key_support: KeySupport
 
 
 def as_client(files: TlsSection) -> Tls:
@@ -109,7 +111,7 @@ def _server_context(files: TlsSection) -> ssl.SSLContext:
 
 
 def _load(files: TlsSection, contents: Contents) -> LoadedTls:
-    return LoadedTls(
+    loaded = LoadedTls(
         contents=contents,
         server=_server_context(files),
         client=client_context(as_client(files), prefix=PREFIX),
@@ -117,7 +119,12 @@ def _load(files: TlsSection, contents: Contents) -> LoadedTls:
             [(contents.key, contents.certificate)], root_certificates=contents.authorities
         ),
         expires_at_s=expiry(contents.certificate),
+        key_support=key_support(contents.certificate),
     )
+    # gRPC would keep its previous certificate and CAs while the other ports changed theirs.
+    if loaded.key_support is KeySupport.NONE:
+        raise InvalidConfig(f"{PREFIX}cert_file: gRPC cannot load the key of {files.cert_file}", hint=KEY_HINT)
+    return loaded
 
 
 def expiry(certificates: bytes) -> float:
@@ -132,21 +139,6 @@ def expiry(certificates: bytes) -> float:
         return min(found.not_valid_after_utc.timestamp() for found in x509.load_pem_x509_certificates(certificates))
     except ValueError as error:
         raise InvalidConfig(f"{PREFIX}cert_file: no readable certificate: {error}") from error
-
-
-def _has_key_for_grpc(certificates: bytes) -> bool:
-    """Whether gRPC's TLS library accepts signatures by the key of the first certificate (gRPC issue 24252)."""
-    from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.asymmetric import ec, rsa
-
-    try:
-        key = x509.load_pem_x509_certificate(certificates).public_key()
-    except (UnsupportedAlgorithm, ValueError):
-        return False
-    if isinstance(key, ec.EllipticCurvePublicKey):
-        return isinstance(key.curve, ec.SECP256R1 | ec.SECP384R1)
-    return isinstance(key, rsa.RSAPublicKey)
 
 
 class NodeTls:
@@ -226,9 +218,8 @@ class NodeTls:
             log.info("tls_certificate_reloaded", cert_file=path, expires=expires, client_auth=client_auth)
         else:
             log.info("tls_certificate_loaded", cert_file=path, expires=expires, client_auth=client_auth)
-        if not _has_key_for_grpc(self._current.contents.certificate):
-            hint = "gRPC handshakes fail with this type of key; use an RSA, P-256 or P-384 key"
-            log.warning("tls_key_unsupported", cert_file=path, hint=hint)
+        if self._current.key_support is KeySupport.LOAD_ONLY:
+            log.warning("tls_key_unsupported", cert_file=path, hint=f"{UNUSABLE_KEY}; {KEY_HINT}")
 
     def _until(self) -> str:
         return datetime.fromtimestamp(self.expires_at_s, tz=UTC).isoformat()

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
 import socket
 import ssl
+import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -324,6 +326,33 @@ async def test_a_node_warns_of_exactly_the_keys_that_grpc_cannot_use(folder, aut
     has_connected = caught.value.code() == grpc.StatusCode.UNIMPLEMENTED
     assert has_connected == (kind in ("rsa", "p256", "p384"))
     assert ("tls_key_unsupported" in caplog.text) != has_connected
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
+@pytest.mark.parametrize(
+    "key",
+    [
+        "rsa-pss -pkeyopt rsa_keygen_bits:2048",
+        "ec -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:explicit",
+        "ec -pkeyopt ec_paramgen_curve:secp256k1",
+        "ec -pkeyopt ec_paramgen_curve:brainpoolP256r1",
+        "ed448",
+    ],
+)
+async def test_a_key_that_grpc_cannot_load_is_rejected(folder, key):
+    tls = node_tls(folder)
+    context = tls.client_context()
+    command = ["openssl", "req", "-x509", "-nodes", "-subj", "/CN=localhost", "-newkey", *key.split()]
+    command += ["-keyout", folder.key_file, "-out", folder.cert_file]
+    await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True)
+    credentials = grpc.ssl_server_credentials([(folder.key_file.read_bytes(), folder.cert_file.read_bytes())])
+    with pytest.raises(RuntimeError):
+        grpc.aio.server().add_secure_port("127.0.0.1:0", credentials)
+
+    await tls.look()
+    assert (tls.reload_failures, tls.client_context()) == (1, context)
+    with pytest.raises(InvalidConfig, match=r"tls\.cert_file: gRPC cannot load the key"):
+        load_tls(folder.section())
 
 
 async def test_a_broken_renewal_keeps_the_old_certificate_and_shows(folder: Folder, authority: trustme.CA) -> None:
