@@ -106,16 +106,20 @@ def cluster_secret(path: str) -> Check:
 
 def certificate(files: TlsSection, now_ms: int) -> Check:
     """Whether the files of section `tls` can be used, and for how long."""
+    from logcluster.rpc.grpc_keys import KEY_HINT, UNUSABLE_KEY, KeySupport
     from logcluster.rpc.node_tls import load_tls
 
     name, subject = "tls-certificate", files.cert_file
     try:
-        days = (load_tls(files).expires_at_s - now_ms / 1000) / DAY_S
+        loaded = load_tls(files)
     except InvalidConfig as error:
         return failed(name, subject, error.message, error.hint or "docs/security.md")
+    days = (loaded.expires_at_s - now_ms / 1000) / DAY_S
     step = f"renew the certificate; a running node reloads it within tls.reload_interval_s={files.reload_interval_s}"
     if days <= 0:
         return failed(name, subject, f"expired {-days:.0f} days ago", step)
+    if loaded.key_support is KeySupport.LOAD_ONLY:
+        return warned(name, subject, UNUSABLE_KEY, KEY_HINT)
     if days < CERTIFICATE_DAYS_WARNED:
         return warned(name, subject, f"expires in {days:.0f} days", step)
     return passed(name, subject, f"matches its key, expires in {days:.0f} days")

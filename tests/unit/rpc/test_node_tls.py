@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from logcluster.cli.doctor import node as doctor
 from logcluster.config.sections import TlsSection
 from logcluster.metrics.catalogue import CATALOGUE
 from logcluster.metrics.exposition import Sink
@@ -326,6 +327,7 @@ async def test_a_node_warns_of_exactly_the_keys_that_grpc_cannot_use(folder, aut
     has_connected = caught.value.code() == grpc.StatusCode.UNIMPLEMENTED
     assert has_connected == (kind in ("rsa", "p256", "p384"))
     assert ("tls_key_unsupported" in caplog.text) != has_connected
+    assert ("gRPC handshakes fail" in repr(doctor.certificate(folder.section(), 0))) != has_connected
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
