@@ -31,6 +31,7 @@ ROOT = Path(__file__).resolve().parents[2]
 NEEDS_FAULTS_OR_TIME = re.compile(
     r"errors|refused|incidents|code!=|lag_unknown|> 0|== 1|deriv|_tls_|long_work|controller_moves_total"
 )
+NOT_USED_HERE = re.compile(r"group|Fetch|_standby_|_sqs_")
 
 
 def write_configuration(folder: Path, targets: list[str]) -> Path:
@@ -139,7 +140,7 @@ async def fires(states: Callable[[], Awaitable[dict[str, str]]], name: str) -> b
 
 
 async def dashboards_show_something(api: str) -> None:
-    """Every query gives series, once rates have their second sample; but those of faults, TLS, groups, consumers."""
+    """Every query returns series, except those about faults and about features that this cluster does not use."""
     missing: set[str] = set()
 
     async def are_there() -> bool:
@@ -150,7 +151,7 @@ async def dashboards_show_something(api: str) -> None:
                 found = await ask(api, "query", query=expression)
                 if not found.get("result") and not NEEDS_FAULTS_OR_TIME.search(expression):
                     missing.add(expression)
-        return not {one for one in missing if "group" not in one and "Fetch" not in one}
+        return not {one for one in missing if not NOT_USED_HERE.search(one)}
 
     try:
         await until(are_there, what="dashboards have data", seconds=30)
