@@ -36,7 +36,7 @@ from logcluster.model.rights import ResourceType
 
 FEATURE_LEVEL_MIN: Final = 1
 """Of a new cluster, and what a node knows that says nothing about levels."""
-FEATURE_LEVEL_MAX: Final = 3
+FEATURE_LEVEL_MAX: Final = 4
 """The newest level that this program knows. Levels 1 (release 0.1.0), 2 (0.2.0) and 3 (0.13.0) are frozen."""
 
 UNFINISHED_CHANGES_LEVEL: Final = 2
