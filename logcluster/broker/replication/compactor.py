@@ -71,6 +71,7 @@ class Compactor:
         pass_count: the number of completed passes.
         read_bytes, removed_bytes, removed_record_count: totals of all passes.
         processor: detects CPU contention. Set it before `run`; the default never reports contention.
+        may_delete: see `ReplicaManager.delete_only_while`.
         is_postponed: whether no pass may start for a partition now, because a backup is reading it.
     """
 
@@ -93,6 +94,7 @@ class Compactor:
         self._pace = CompactionPace(
             bytes_per_second_max=settings.bytes_per_second_max, processor_percent=settings.processor_percent
         )
+        self.may_delete: Callable[[], bool] = lambda: True
         self.is_postponed: Callable[[Partition], bool] = lambda _partition: False
         self._interval = Interval(clock, settings.check_interval_ms)
         self._progress: CompactionProgress | None = None
@@ -128,6 +130,8 @@ class Compactor:
         for partition in list(self._hosted):
             if self._log_manager.failure is not None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
                 return  # a pass needs room for another copy of a segment
+            if not self.may_delete():
+                return
             if self._wants_compaction(partition) and not self.is_postponed(partition):
                 try:
                     await self._compact(partition)

@@ -246,6 +246,10 @@ class ReplicaManager:
         """See `ReplicaUpkeep.awaited_leaderships`."""
         return self._upkeep.awaited_leaderships()
 
+    def delete_only_while(self, is_informed: Callable[[], bool]) -> None:
+        """Suspend retention and compaction whenever this broker's roles, topic settings or time may be wrong."""
+        self._upkeep.may_delete = self.compactor.may_delete = is_informed
+
     def watch_retention(self, release: Callable[[Partition, int], int]) -> Callable[[Partition], None]:
         """Have retention ask before it deletes records; returns what makes it look at a partition again.
 

@@ -454,8 +454,7 @@ class ReplicaStream:
         if log_start_offset > log.log_start_offset and log.failure is None:
             probe("replication.follower.log_start_advanced")
             log.advance_log_start(min(log_start_offset, log.log_end_offset))
-            if following.replica.config.queue_delete_finished or following.replica.is_tiered:
-                self._identity.note_trimmed(log.topic_id_partition)
+            self._identity.note_trimmed(log.topic_id_partition)
 
     def _is_put_off(self, subscription: _Subscription, news: PartitionNews) -> bool:
         """Have the files of an empty log made first, unless there are few; others go on meanwhile."""

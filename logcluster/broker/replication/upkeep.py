@@ -67,6 +67,7 @@ class ReplicaUpkeep:
     Attributes:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
             which it may do so now. It is not consulted while disk space is low.
+        may_delete: see `ReplicaManager.delete_only_while`.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class ReplicaUpkeep:
         disk: DiskExecutor,
     ) -> None:
         self.release: Callable[[Partition, int], int] | None = None
+        self.may_delete: Callable[[], bool] = lambda: True
         self._hosted = hosted
         self.settings = settings
         self._log_manager = log_manager
@@ -267,7 +269,7 @@ class ReplicaUpkeep:
                 return  # the directory has stopped, and says so itself
 
     async def apply_retention(self, now_ms: int) -> None:
-        """Delete old segments, by the wall clock, and forget idle producers, by the monotonic `now_ms`."""
+        """Delete old segments, by the cluster time, and forget idle producers, by the monotonic `now_ms`."""
         wall_ms = self._clock.now_ms()
         async for some in in_turns(list(self._hosted), self._clock):
             for partition in some:
@@ -277,13 +279,14 @@ class ReplicaUpkeep:
         self._collect_trash(now_ms)
 
     def apply_retention_to(self, partition: Partition, *, wall_ms: int) -> None:
-        """Delete old segments of one partition.
+        """Delete old segments of one partition. Only a leader decides that; a follower adopts its log start offset.
 
         If it is tiered or has producer state, the files are left to `_delete_hidden_segments`, in a later turn.
         """
-        log = partition.log
+        log, leadership = partition.log, partition.leadership
         failpoint("replication.upkeep.before_retention")
-        if not partition.replica.is_tiered:
+        if leadership is not None and self.may_delete() and not partition.replica.is_tiered:
+            start_offset = log.log_start_offset
             with suppress(LogClusterError):  # the directory has stopped, and says so itself
                 log.apply_retention(
                     wall_ms,
@@ -293,6 +296,8 @@ class ReplicaUpkeep:
                     release=partial(self.released_offset, partition),
                     only_hide=len(partition.producers) > 0,
                 )
+            if log.log_start_offset > start_offset:
+                leadership.announce_log_start()
         if log.size_bytes and log.files.segments.segments[0].next_offset <= log.log_start_offset:
             self.note_trimmed(partition.topic_id_partition)
 

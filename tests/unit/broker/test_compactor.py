@@ -130,6 +130,14 @@ class Host:
         return [partition.log.size_bytes for partition in self.partitions]
 
 
+async def test_a_broker_whose_settings_may_be_outdated_compacts_nothing() -> None:
+    host = Host("compact")
+    before = host.sizes()
+    host.compactor.may_delete = lambda: False
+    await host.compactor.compact_all()
+    assert host.sizes() == before
+
+
 async def test_logs_are_compacted_whose_topics_ask_for_it() -> None:
     host = Host("delete", "compact", "compact,delete")
     before = host.sizes()

@@ -7,7 +7,7 @@ import random
 from types import SimpleNamespace
 
 import pytest
-from support.broker.partitions import FakeStream, flush, make_log, make_partition, registration
+from support.broker.partitions import SETTINGS, FakeStream, flush, make_log, make_partition, registration
 
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
@@ -85,6 +85,7 @@ async def test_producers_outlive_their_deleted_segments(cause, start_offset):
     partition = follower(disk, batch(0, PRODUCER_ID), batch(1, 8))
     states = states_of(disk)
     if cause == "retention":
+        partition.lead(registration(1, leader_epoch=1), SETTINGS)
         partition.log.config = LogConfig(retention_ms=None, retention_bytes=2 - start_offset)
     else:
         partition.log.config = LogConfig(retention_ms=None)
