@@ -369,6 +369,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'logcluster_clock_skew_seconds{instance="a"}', values: "0x2 -60x20"}
+      - {series: 'logcluster_clock_skew_seconds{instance="b"}', values: "2x22"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: LogClusterClockSkew, exp_alerts: []}
+      - eval_time: 5m
+        alertname: LogClusterClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "The clock of a differs from the cluster time by 60 s"
+              runbook: docs/reference/runbooks.md#logclusterclockskew
+
+  - interval: 1m
+    input_series:
       - {series: 'logcluster_tiering_problems{instance="a", kind="write"}', values: "0x2 2x20"}
       - {series: 'logcluster_tiering_problems{instance="b", kind="read"}', values: "0x2 1x5 0x20"}
       - {series: 'logcluster_tiering_problems{instance="b", kind="unshared"}', values: "1x25"}

@@ -27,6 +27,7 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         controller: returns this node's current view. A voter that won an election but is not active yet reports None.
         voters: returns the voters that this node knows; None if the node does not have the controller role.
         has_controller: returns whether this node is a broker that is certainly not fenced.
+        clocks: reads the node's clocks; None if it does not take part in the cluster time.
     """
 
     def __init__(
@@ -39,7 +40,9 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         controller: Callable[[], ControllerView],
         voters: Callable[[], raft_pb2.VoterSet] | None = None,
         has_controller: Callable[[], bool] = lambda: False,
+        clocks: Callable[[], pb.NodeClocks] | None = None,
     ) -> None:
+        self._clocks = clocks
         self._has_controller = has_controller
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -67,4 +70,5 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
             voters=None if self._voters is None else self._voters(),
             is_controller=self._voters is not None,
             has_controller=self._has_controller(),
+            clocks=None if self._clocks is None else self._clocks(),
         )

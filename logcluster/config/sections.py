@@ -83,6 +83,9 @@ class NodeSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     machine: str = ""
     """Name of the machine. The replicas of a partition are placed on different machines where possible. If empty,
     brokers with the same advertised host count as one machine."""
+    clock_jump_grace_ms: Annotated[int, Meta(ge=0)] = 3_600_000
+    """The longest time for which the node ignores a jump of the wall clock that no majority of the machines confirms.
+    With 0, the node always uses its own clock instead of the cluster time, so a wrong clock can delete data."""
     processes: Annotated[int, Meta(ge=1, le=PROCESSES_MAX)] = 1
     """Number of brokers that `logcluster serve` starts on this machine. Each broker is a process and uses one CPU
     core."""

@@ -289,6 +289,12 @@ NODES: Final = Dashboard(
                     help_text="Times each function was detected blocking the loop for 50 ms, per 5 minutes.",
                 ),
                 graph(
+                    "Clock skew",
+                    ("logcluster_clock_skew_seconds{$nodes}", "{{instance}}"),
+                    unit="s",
+                    help_text="How far the machine's clock is ahead of the cluster time.",
+                ),
+                graph(
                     "CPU usage",
                     ("rate(process_cpu_seconds_total{$nodes}[5m])", "{{instance}}"),
                     unit="percentunit",

@@ -17,6 +17,7 @@ from logcluster.api.node_observer import NodeObserver
 from logcluster.api.node_service import ControllerView
 from logcluster.api.node_status import NodeWarning
 from logcluster.broker.controller.driver import ControllerDriver
+from logcluster.broker.metadata.cluster_clock import ClusterTimeClock
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver
@@ -96,12 +97,14 @@ class Node:
         sources: Mapping[str, str] | None = None,
     ) -> None:
         entropy = entropy or SystemEntropy()
+        machine_clock, grace_ms = clock or SystemClock(), config.node.clock_jump_grace_ms
         self.config = config
         self.settings = LiveSettings(config, sources)
         self._environment = Environment(
             config=config,
             settings=self.settings,
-            clock=clock or SystemClock(),
+            clock=ClusterTimeClock(machine_clock, grace_ms=grace_ms) if grace_ms else machine_clock,
+            machine_clock=machine_clock,
             entropy=entropy,
             disk=disk or ThreadedDisk(threads_max=config.data.flush_threads + 2, name=f"disk-{config.node.id}"),
             processor=processor or SystemProcessor(),
@@ -178,7 +181,7 @@ class Node:
         stack.callback(environment.disk.close)
         check_not_decommissioned(environment)
         security = NodeSecurity(
-            self.config, clock=environment.clock, disk=environment.disk, network=environment.network
+            self.config, clock=environment.machine_clock, disk=environment.disk, network=environment.network
         )
         await stack.enter_async_context(security)
         self._build(security)

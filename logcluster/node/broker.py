@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 
 from logcluster.broker.controller.probing import LaneProber
+from logcluster.broker.metadata.cluster_clock import is_time_known
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.broker.metadata.loader import MetadataLoader
@@ -157,5 +158,6 @@ class BrokerCore:
             on_fault=environment.on_fault,
             on_failed_replicas=self.lifecycle.heartbeat_soon,
         )
+        replicas.delete_only_while(lambda: not self.lifecycle.may_be_fenced() and is_time_known(environment.clock))
         replicas.compactor.processor = environment.processor
         return replicas

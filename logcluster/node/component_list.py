@@ -11,6 +11,7 @@ from logcluster.node.balance import Balance, KnownVoters
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.cloud_messages import CloudMessaging
 from logcluster.node.cloud_queues import CloudQueues
+from logcluster.node.cluster_time import cluster_time
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
@@ -73,6 +74,7 @@ def _sqs(context: NodeContext) -> Component | None:
 
 COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     CoreMetrics,
+    cluster_time,
     DataServices,
     ClusterServices,
     InternalServices,

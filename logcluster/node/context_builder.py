@@ -100,7 +100,12 @@ class ContextBuilder:
         environment.settings.watch(lambda current: current.listeners.request_bytes_max, budget.resize)
         environment.settings.watch(lambda current: current.broker.validate_records, produce.set_deep_check)
         authentication = NodeAuthentication(
-            config, rights=rights, clock=clock, disk=disk, entropy=environment.entropy, node_secrets=security.secrets
+            config,
+            rights=rights,
+            clock=environment.machine_clock,
+            disk=disk,
+            entropy=environment.entropy,
+            node_secrets=security.secrets,
         )
         admin = self._admin_requests(hosted, access)
         admin.seals = authentication.seals
@@ -114,6 +119,7 @@ class ContextBuilder:
             status=self._status(facts),
             facts=facts,
             clock=clock,
+            machine_clock=environment.machine_clock,
             entropy=environment.entropy,
             disk=disk,
             filesystem=environment.filesystem,

@@ -25,6 +25,7 @@ class Environment:
     config: NodeConfig
     settings: LiveSettings
     clock: Clock
+    machine_clock: Clock
     entropy: Entropy
     disk: DiskExecutor
     processor: Processor

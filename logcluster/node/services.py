@@ -19,6 +19,7 @@ from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequest
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.restore import RestoreRequests
 from logcluster.broker.requests.rights import RightsRequests
+from logcluster.node.cluster_time import ClusterTimeKeeper
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc
@@ -95,6 +96,7 @@ class InternalServices(Component):
             return
         context = self._context
         cluster_id, raft, controller = context.config.cluster.id, context.quorum.raft, context.quorum.controller
+        keeper = context.components.find(ClusterTimeKeeper)
         probes = NodeServicer(
             node_id=context.node_id,
             cluster_id=cluster_id,
@@ -103,6 +105,7 @@ class InternalServices(Component):
             controller=context.quorum.controller_view,
             voters=None if raft is None else partial(voters_of, raft),
             has_controller=lambda: not context.lifecycle.may_be_fenced(),
+            clocks=None if keeper is None else keeper.clocks,
         )
         server.add_internal(controller_pb2_grpc.add_NodeServiceServicer_to_server, probes)
         add_replication_service(ReplicationServicer(context.replicas), server.lane)

@@ -55,6 +55,14 @@ class SystemClock:
         await asyncio.sleep(delay_ms / 1000)
 
 
+def suspended_ms() -> int:
+    """The total time for which the machine has been suspended. The monotonic clock stands still during that time."""
+    if not hasattr(time, "clock_gettime_ns"):
+        return 0
+    with_sleep = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the latter on macOS
+    return (time.clock_gettime_ns(with_sleep) - _monotonic_ns()) // 1_000_000
+
+
 def set_wall_offset(offset_ms: int) -> None:
     """Put the wall clock of every `SystemClock` in this process ahead of the machine's; only for tests."""
     global _wall_offset_ms

@@ -324,8 +324,9 @@ class PartitionLog:
                 active, self._config, len(data), expected, headers[-1].max_timestamp_ms, now_ms
             ):
                 active = self._roll(active)
-            if not active.size_bytes and now_ms is not None:
-                active.began_ms = now_ms
+            if now_ms is not None:
+                active.appended_ms = now_ms
+                active.began_ms = active.began_ms if active.size_bytes else now_ms
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
             active.append(data, headers, self._config, self.space)

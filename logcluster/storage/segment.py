@@ -46,6 +46,7 @@ class Segment:
         "_directory",
         "_filesystem",
         "_index",
+        "appended_ms",
         "base_offset",
         "batch_count",
         "began_ms",
@@ -85,6 +86,8 @@ class Segment:
         self.batch_count = 0
         self.began_ms = NO_TIMESTAMP
         """When the first batch was appended, by the broker's clock; not known after a restart."""
+        self.appended_ms = NO_TIMESTAMP
+        """The same for the last batch."""
         self.first_timestamp_ms = NO_TIMESTAMP
         self.max_timestamp_ms = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
@@ -304,8 +307,8 @@ class Segment:
 
     @property
     def last_write_ms(self) -> int:
-        """When the last batch was written, by the clock of this machine; asks the disk."""
-        return self._filesystem.modified_ms(self.path)
+        """When the last batch was written, by the machine's clock unless that was behind; asks the disk."""
+        return max(self._filesystem.modified_ms(self.path), self.appended_ms)
 
     @contextmanager
     def keeping_last_write(self) -> Iterator[None]:

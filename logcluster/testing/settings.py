@@ -20,6 +20,8 @@ DEFAULTS: Final[Mapping[str, object]] = {
     # The brokers share the interpreter lock with the test, which may hold it for long. A kill is noticed without these.
     "quorum.election_timeout_ms": 2_000,
     "broker.session_timeout_ms": 10_000,
+    # Tests move the clock on purpose.
+    "node.clock_jump_grace_ms": 0,
     # These run on real time but judge by the advanced clock, so their effect would depend on the test's duration.
     "broker.retention_check_interval_ms": _DAY_MS,
     "groups.offsets_retention_ms": 1_000 * 366 * _DAY_MS,

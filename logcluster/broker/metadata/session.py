@@ -11,7 +11,7 @@ broker's settings.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -119,6 +119,8 @@ class BrokerLifecycle:
         """Returns the end offsets of the torn logs. It must be set before the first heartbeat."""
         self.on_exhausted: Callable[[Iterable[str], Iterable[str]], None] = lambda exhausted, reserved: None
         """Called for every response with the topic prefixes that have no room; see `StorageUses`."""
+        self.on_registered: Callable[[], Awaitable[None]] | None = None
+        """Awaited after each registration and before its first heartbeat, so the broker is still fenced."""
         self._identity = identity
         self._previous_broker_epoch = previous_broker_epoch
         self._client = client
@@ -283,6 +285,8 @@ class BrokerLifecycle:
             else:
                 self._client.broker_epoch = self.broker_epoch
                 log.info("registered", broker_id=self._identity.broker_id, broker_epoch=self.broker_epoch)
+                if self.on_registered is not None:
+                    await self.on_registered()
                 return
             await self._clock.sleep_ms(REGISTER_PAUSE_MS)
 

@@ -181,6 +181,13 @@ groups:
         annotations:
           summary: "The scrub found damage in {{ $value }} replicas on {{ $labels.instance }} that are not repaired yet"
           runbook: docs/reference/runbooks.md#logclusterscrubdamage
+      - alert: LogClusterClockSkew
+        expr: abs(logcluster_clock_skew_seconds) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster time by {{ $value }} s"
+          runbook: docs/reference/runbooks.md#logclusterclockskew
       - alert: LogClusterFlushSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le) (rate(logcluster_log_flush_duration_seconds_bucket[5m]))) > 1

@@ -54,6 +54,7 @@ class ProbeResponse(_message.Message):
     VOTERS_FIELD_NUMBER: _builtins.int
     IS_CONTROLLER_FIELD_NUMBER: _builtins.int
     HAS_CONTROLLER_FIELD_NUMBER: _builtins.int
+    CLOCKS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     incarnation_id: _builtins.bytes
@@ -68,6 +69,10 @@ class ProbeResponse(_message.Message):
     def voters(self) -> _raft_pb2.VoterSet:
         """The voters and their addresses. Set only by nodes with the controller role."""
 
+    @_builtins.property
+    def clocks(self) -> Global___NodeClocks:
+        """Absent if the node does not take part in the cluster time."""
+
     def __init__(
         self,
         *,
@@ -80,16 +85,48 @@ class ProbeResponse(_message.Message):
         voters: _raft_pb2.VoterSet | None = ...,
         is_controller: _builtins.bool = ...,
         has_controller: _builtins.bool = ...,
+        clocks: Global___NodeClocks | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "controller_id", b"controller_id", "voters", b"voters"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "controller_id", b"controller_id", "voters", b"voters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "term", b"term", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "term", b"term", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__controller_id) -> _WhichOneofReturnType__controller_id | None: ...
 
 Global___ProbeResponse: _TypeAlias = ProbeResponse  # noqa: Y015
+
+@_typing.final
+class NodeClocks(_message.Message):
+    """The clocks of a node, in milliseconds since the Unix epoch."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MACHINE_FIELD_NUMBER: _builtins.int
+    WALL_MS_FIELD_NUMBER: _builtins.int
+    CLUSTER_MS_FIELD_NUMBER: _builtins.int
+    machine: _builtins.str
+    """Nodes with the same name share one wall clock."""
+    wall_ms: _builtins.int
+    cluster_ms: _builtins.int
+    """The cluster time. Absent until the node has compared its clock with others."""
+    def __init__(
+        self,
+        *,
+        machine: _builtins.str = ...,
+        wall_ms: _builtins.int = ...,
+        cluster_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms", "cluster_ms", b"cluster_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms", "cluster_ms", b"cluster_ms", "machine", b"machine", "wall_ms", b"wall_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__cluster_ms: _TypeAlias = _typing.Literal["cluster_ms"]  # noqa: Y015
+    _WhichOneofArgType__cluster_ms: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__cluster_ms) -> _WhichOneofReturnType__cluster_ms | None: ...
+
+Global___NodeClocks: _TypeAlias = NodeClocks  # noqa: Y015
 
 @_typing.final
 class RegisterBrokerRequest(_message.Message):

@@ -1,0 +1,119 @@
+"""Derives the cluster time from the wall clocks of several machines, so that one wrong clock cannot move it.
+
+Every clock is expressed as its offset from this node's monotonic clock. The cluster time is one such offset, so it
+advances steadily whatever the wall clocks do between two comparisons. See docs/protocol/time.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from statistics import median_low
+from typing import Final, NamedTuple
+
+TOLERANCE_MS: Final = 1_000
+"""Clocks that differ by no more than this agree."""
+GRACE_MS_MIN: Final = 240_000
+"""The shortest time for which an unconfirmed jump is ignored, unless the configured grace period is shorter."""
+
+
+class Reading(NamedTuple):
+    """The clocks of one node, as offsets from this node's monotonic clock.
+
+    Attributes:
+        machine: nodes on one machine share a clock, so they have one vote.
+        cluster_offset_ms: the node's cluster time, if it has established one.
+    """
+
+    machine: str
+    wall_offset_ms: int
+    cluster_offset_ms: int | None = None
+
+
+class _Jump(NamedTuple):
+    offset_ms: int
+    accept_at_ms: int
+
+
+def agree(offset_ms: int, other_ms: int) -> bool:
+    """Whether two clocks show the same time, within the tolerance."""
+    return abs(offset_ms - other_ms) <= TOLERANCE_MS
+
+
+class ClusterTime:
+    """One node's view of the cluster time.
+
+    Args:
+        offset_ms: the offset of the node's own wall clock, which is used until the first comparison.
+        grace_ms: the longest time for which a jump is ignored if no majority confirms it.
+
+    Attributes:
+        offset_ms: the cluster time minus the monotonic time.
+        is_established: whether the time has been compared with another node's, or there is no other node.
+    """
+
+    def __init__(self, offset_ms: int, *, now_ms: int, grace_ms: int) -> None:
+        self.offset_ms = offset_ms
+        self.is_established = False
+        self._grace_ms = grace_ms
+        self._steady_since_ms = now_ms
+        self._jump: _Jump | None = None
+
+    def offset_of(self, time_ms: int, *, sent_ms: int, received_ms: int) -> int:
+        """The offset of a clock that showed `time_ms` at some moment of a round trip.
+
+        The moment is chosen to agree best with the cluster time, so that a delay never looks like a wrong clock.
+        """
+        return min(max(self.offset_ms, time_ms - received_ms), time_ms - sent_ms)
+
+    def compare(self, now_ms: int, own: Reading, peers: Sequence[Reading], *, silent_count: int = 0) -> None:
+        """Update the time from one round of readings.
+
+        Args:
+            now_ms: the monotonic time.
+            silent_count: the number of nodes that were asked and did not respond.
+        """
+        clocks = _clock_per_machine([own, *peers])
+        chosen = _majority(clocks)
+        if chosen is None and not self.is_established and peers:
+            chosen = _first_time(clocks, peers)
+        if chosen is None:
+            chosen = self._unconfirmed(now_ms, clocks, may_jump=len(peers) >= silent_count)
+        if chosen is not None:
+            self._set(now_ms, own.wall_offset_ms if agree(own.wall_offset_ms, chosen) else chosen)
+        self.is_established |= bool(peers)
+
+    def _unconfirmed(self, now_ms: int, clocks: Sequence[int], *, may_jump: bool) -> int | None:
+        """Follow the clock that is closest to the current time. If even that one has jumped, wait."""
+        closest = min(clocks, key=lambda offset_ms: abs(offset_ms - self.offset_ms))
+        if agree(closest, self.offset_ms):
+            return closest
+        if self._jump is None or not agree(self._jump.offset_ms, closest):
+            # A jump soon after a start or another jump is usually a correction, so it is accepted sooner.
+            grace_ms = min(self._grace_ms, max(GRACE_MS_MIN, now_ms - self._steady_since_ms))
+            self._jump = _Jump(closest, now_ms + grace_ms)
+        return closest if may_jump and now_ms >= self._jump.accept_at_ms else None
+
+    def _set(self, now_ms: int, offset_ms: int) -> None:
+        if not agree(offset_ms, self.offset_ms):
+            self._steady_since_ms = now_ms
+        self.offset_ms, self._jump = offset_ms, None
+
+
+def _clock_per_machine(readings: Sequence[Reading]) -> list[int]:
+    by_machine: dict[str, list[int]] = {}
+    for reading in readings:
+        by_machine.setdefault(reading.machine, []).append(reading.wall_offset_ms)
+    return [median_low(offsets) for offsets in by_machine.values()]
+
+
+def _majority(clocks: Sequence[int]) -> int | None:
+    """The time that most of the machines show, and at least two."""
+    median = median_low(clocks)
+    count = sum(agree(offset_ms, median) for offset_ms in clocks)
+    return median if count > max(1, len(clocks) // 2) else None
+
+
+def _first_time(clocks: Sequence[int], peers: Sequence[Reading]) -> int:
+    """Without a majority, a starting node takes the time of the running ones, or else the one that expires least."""
+    established = [peer.cluster_offset_ms for peer in peers if peer.cluster_offset_ms is not None]
+    return median_low(established) if established else min(clocks)

@@ -1,0 +1,84 @@
+"""The component that keeps a node's clock on the cluster time, and reports a machine whose clock is wrong."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.api.node_status import NodeWarning
+from logcluster.broker.metadata.cluster_clock import ClockComparison, ClusterTimeClock
+from logcluster.model.ids import Endpoint
+from logcluster.node.component import Component
+from logcluster.node.context import NodeContext
+from logcluster.node.metrics import NodeMetrics
+from logcluster.runtime.clock import SystemClock, suspended_ms
+from logcluster.runtime.scope import TaskScope
+from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2
+
+PEERS_MAX: Final = 6
+WARNING_SKEW_MS: Final = 5_000
+"""A warning fails `cluster health`, so a clock that is only slightly off does not cause one."""
+
+
+def cluster_time(context: NodeContext) -> Component | None:
+    """Omit the component if the node is configured to use its own clock."""
+    return ClusterTimeKeeper(context, context.clock) if isinstance(context.clock, ClusterTimeClock) else None
+
+
+class ClusterTimeKeeper(Component):
+    """A broker first compares the clocks when it has registered, and so before it can lead a partition."""
+
+    def __init__(self, context: NodeContext, clock: ClusterTimeClock) -> None:
+        self._context, self._clock = context, clock
+        self._machine_name = context.config.node.machine or context.config.listeners.public_host
+        self._scope = TaskScope("cluster-time", on_fault=context.on_fault)
+        self._comparison = ClockComparison(
+            clock,
+            machine_name=self._machine_name,
+            cluster_id=context.config.cluster.id,
+            peers=self._peers,
+            channels=context.channels,
+            suspended_ms=suspended_ms if isinstance(clock.machine, SystemClock) else lambda: 0,
+        )
+        context.lifecycle.on_registered = self._comparison.establish
+
+    def _peers(self) -> list[Endpoint]:
+        """The voters, and then brokers. The first broker of each machine comes before the second of any."""
+        context, controller = self._context, self._context.quorum.controller
+        peers = dict(context.config.voter_endpoints())
+        image = context.image()
+        if controller is not None and controller.committed.offset > image.offset:
+            image = controller.committed
+        brokers = [broker for _, broker in sorted(image.brokers.items()) if not broker.is_fenced]
+        first_of_machines = {broker.machine_name: broker for broker in reversed(brokers)}
+        for broker in (*reversed(first_of_machines.values()), *brokers):
+            peers.setdefault(broker.broker_id, Endpoint(broker.host, broker.lane_port))
+        peers.pop(context.node_id, None)
+        return list(peers.values())[:PEERS_MAX]
+
+    def clocks(self) -> controller_pb2.NodeClocks:
+        """What this node tells the peers that probe it. Only a broker's cluster time has stamped any record."""
+        clock = self._clock
+        is_established = clock.time.is_established and self._context.config.is_broker
+        return controller_pb2.NodeClocks(
+            machine=self._machine_name,
+            wall_ms=clock.machine.now_ms(),
+            cluster_ms=clock.now_ms() if is_established else None,
+        )
+
+    def add_metrics(self, metrics: NodeMetrics) -> None:
+        metrics.add(lambda sink: sink.put("logcluster_clock_skew_seconds", self._clock.skew_ms / 1000))
+
+    def warnings(self) -> list[NodeWarning]:
+        skew_ms = self._clock.skew_ms
+        if abs(skew_ms) <= WARNING_SKEW_MS:
+            return []
+        message = f"its clock is {abs(skew_ms) / 1000:.1f} s {'ahead of' if skew_ms > 0 else 'behind'} the cluster time"
+        return [NodeWarning("clock", message, "synchronize the clocks of all machines with NTP")]
+
+    async def start(self) -> None:
+        context = self._context
+        run = self._comparison.run(lambda: not context.config.is_broker or context.lifecycle.broker_epoch is not None)
+        self._scope.spawn(run, name="compare")
+
+    async def close(self) -> None:
+        await self._scope.close()
