@@ -20,8 +20,12 @@ class SimulatedClock:
         self._loop = loop
         self.skew_ms = 0
         self.drift = 0.0
+        self.was_wrong = False
+        """Whether the wall clock has ever been read while it was wrong."""
 
     def now_ms(self) -> int:
+        if self.skew_ms or self.drift:
+            self.was_wrong = True
         elapsed_ms = self._loop.time() * 1000
         return EPOCH_MS + int(elapsed_ms * (1.0 + self.drift)) + self.skew_ms
 

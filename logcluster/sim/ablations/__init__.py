@@ -23,6 +23,7 @@ from typing import Final
 from logcluster.sim.ablations import (
     commit,
     connection_slots,
+    deletions,
     elections,
     groups,
     history,
@@ -58,6 +59,7 @@ _AREAS: Final = (
     quorum,
     producers,
     storage,
+    deletions,
     reads,
     groups,
     transactions,

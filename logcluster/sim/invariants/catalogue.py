@@ -45,6 +45,9 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         # durability
         "durability-gap": "exposed records stay on at least min.insync.replicas disks",
         "restart-lost-records": "a restart recovers every committed batch that was on disk",
+        # deletions
+        "deleted-by-follower": "a follower's log start offset never exceeds the highest one of any leader",
+        "expired-early": "with at most one wrong clock, retention deletes only records that have expired by true time",
         # moves
         "move-below-min-isr": "removing replicas never lowers the ISR below min.insync.replicas",
         "replica-deleted-early": "a broker deletes a replica's log only after its removal is committed",

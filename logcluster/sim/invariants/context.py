@@ -30,7 +30,17 @@ from logcluster.sim.invariants.view import NodeView, PartitionKey, WorldView, ho
 class Seen:
     """The state of a hosted partition after the last event that changed it."""
 
-    __slots__ = ("copy", "high_watermark", "leader", "log", "log_end_offset", "partition", "replica", "role")
+    __slots__ = (
+        "copy",
+        "high_watermark",
+        "leader",
+        "log",
+        "log_end_offset",
+        "log_start_offset",
+        "partition",
+        "replica",
+        "role",
+    )
 
     def __init__(self, partition: Partition, copy: Copy) -> None:
         self.partition = partition
@@ -38,6 +48,7 @@ class Seen:
         self.replica = partition.replica
         self.copy = copy
         self.high_watermark = -1
+        self.log_start_offset = partition.log.log_start_offset
         self.log_end_offset = partition.log.log_end_offset
         self.role: ReplicaRole[int | None] | None = None
         self.leader: LeaderState | None = None

@@ -30,6 +30,7 @@ class CommittedBatch(NamedTuple):
     next_offset: int
     leader_epoch: int
     crc: int
+    max_timestamp_ms: int = -1
 
     def is_same(self, header: BatchHeader, *, is_compacted: bool = False) -> bool:
         """Whether a stored batch with the same base offset is this one; compaction may have taken records from it."""
@@ -53,7 +54,7 @@ class Mismatch(NamedTuple):
         there = f"[{found.base_offset}, {found.next_offset}) epoch {found.leader_epoch} crc {found.crc:08x}"
         if self.committed is None:
             return f"has {there}, where no committed batch starts"
-        next_offset, leader_epoch, crc = self.committed
+        next_offset, leader_epoch, crc, _ = self.committed
         return (
             f"has {there}, but the committed batch is [{self.offset}, {next_offset}) epoch {leader_epoch} crc {crc:08x}"
         )
@@ -252,7 +253,7 @@ class Copy:
 
     @property
     def log_start_offset(self) -> int:
-        """Below which offset records were deleted on purpose: by retention, which each replica does for itself."""
+        """Below which offset records were deleted on purpose."""
         return self.last_start_offset if self.log is None else self.log.log_start_offset
 
     @property
@@ -340,7 +341,9 @@ class Copy:
                 return False
             if header.next_offset <= history.end_offset:
                 continue
-            history.batches[header.base_offset] = CommittedBatch(header.next_offset, header.leader_epoch, header.crc)
+            history.batches[header.base_offset] = CommittedBatch(
+                header.next_offset, header.leader_epoch, header.crc, header.max_timestamp_ms
+            )
             history.end_offset = self.matched_to = header.next_offset
             if history.on_commit is not None:
                 history.on_commit(history, walk.bytes_of_last())

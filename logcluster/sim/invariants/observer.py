@@ -17,6 +17,7 @@ from logcluster.sim.findings import Finding
 from logcluster.sim.invariants import assignments
 from logcluster.sim.invariants.context import Context, Seen, Watch
 from logcluster.sim.invariants.coordinators import Coordinators
+from logcluster.sim.invariants.deletions import Deletions
 from logcluster.sim.invariants.disk_space import DiskSpace
 from logcluster.sim.invariants.durability import REFETCHED, SET_ASIDE, Durability
 from logcluster.sim.invariants.election import Election
@@ -61,6 +62,7 @@ class Invariants:
         self._producers = Producers(context, self._transactions)
         self._storage = Storage(context)
         self._coordinators = Coordinators(context)
+        self._deletions = Deletions(context)
         self._disk_space = DiskSpace(context)
         self.loop_work = LoopWork(context)
         self.queues = Queues(context)
@@ -84,6 +86,7 @@ class Invariants:
         with (
             record_work.counted(self.loop_work.spend),
             partition_work.counted(self.loop_work.spend),
+            self._deletions.noting_requests(),
             assignments.reported(self._on_assignment) as self._knows_assignments,
         ):
             try:
@@ -208,6 +211,7 @@ class Invariants:
             if (
                 row.replica.high_watermark != row.high_watermark
                 or row.log.log_end_offset != row.log_end_offset
+                or row.log.log_start_offset != row.log_start_offset
                 or row.partition.role is not row.role
             ):
                 self._changed(watch, row, row.partition)
@@ -281,6 +285,8 @@ class Invariants:
         ):
             self._replication.on_high_watermark(watch, seen, partition)
         self._replication.check_bounds(watch, seen, partition)
+        self._deletions.on_change(watch, seen, partition)
+        seen.log_start_offset = partition.log.log_start_offset
         seen.high_watermark = partition.high_watermark
         seen.log_end_offset = log_end_offset
         seen.role = partition.role

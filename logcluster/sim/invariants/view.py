@@ -17,6 +17,7 @@ from logcluster.core.replication.producer_state import ProducerEntry, ProducerSt
 from logcluster.model.errors import CorruptLog, LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.node import Node
+from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.disk import SimulatedDisk, _DirectoryNode, _FileNode
 from logcluster.storage.ballast import DELETED_MARK
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
@@ -45,6 +46,9 @@ class NodeView(Protocol):
     def disk(self) -> SimulatedDisk: ...
 
     @property
+    def clock(self) -> SimulatedClock: ...
+
+    @property
     def store(self) -> KeyValueStore: ...
 
     @property
@@ -59,6 +63,8 @@ class WorldView(Protocol):
 
     @property
     def now_ms(self) -> int: ...
+
+    def machine_of(self, node_id: int) -> int: ...
 
 
 # -- nodes ------------------------------------------------------------------------------------------------------------

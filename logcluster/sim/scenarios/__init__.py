@@ -13,6 +13,7 @@ from typing import Final
 from logcluster.sim.scenarios import (
     compaction,
     crowds,
+    deletions,
     durability,
     elections,
     groups,
@@ -42,6 +43,7 @@ _KINDS: Final = (
     crowds,
     sizes,
     storage,
+    deletions,
     compaction,
     producers,
     readers,

@@ -3,7 +3,7 @@
 These cases are legal:
 
 - A deletion hides records before it is committed, so a new leader may serve them again. Acknowledged ones stay hidden.
-- While a topic is not tiered, each replica applies retention itself.
+- While a topic is not tiered, its leader applies retention without a commit.
 - A write that failed may create an object later. It is garbage, and has to be gone only at the end.
 """
 

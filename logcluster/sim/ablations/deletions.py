@@ -1,0 +1,60 @@
+"""Safeguards against deletions that one broker decides alone (P11)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.broker.metadata.cluster_clock import ClusterTimeClock
+from logcluster.broker.replication.upkeep import ReplicaUpkeep
+from logcluster.core import cluster_time
+from logcluster.node.cluster_time import ClusterTimeKeeper
+from logcluster.sim.ablations.ablation import Ablation
+from logcluster.sim.ablations.editing import Edit, Patch
+
+EARLY: Final = frozenset({"expired-early"})
+
+ABLATIONS: Final = (
+    Ablation(
+        name="retention-by-leader",
+        safeguard="only the leader applies retention, and its followers adopt its log start offset",
+        promise="P11",
+        source="Raft's rule that only a leader decides; Kafka's replicas apply retention themselves",
+        expected=frozenset({"deleted-by-follower"}),
+        patch=Patch(
+            Edit(ReplicaUpkeep.apply_retention_to, "if leadership is not None and self", "if self"),
+            Edit(ReplicaUpkeep.apply_retention_to, "if log.log_start_offset > start_offset:", "if leadership:"),
+        ),
+    ),
+    Ablation(
+        name="deletion-needs-controller",
+        safeguard="a broker that has lost the controller deletes nothing, because its settings may be outdated",
+        promise="P11",
+        source="Gray and Cheriton, SOSP 1989 (leases)",
+        expected=EARLY,
+        patch=Patch(Edit(ReplicaUpkeep.apply_retention_to, " and self.may_delete()", "")),
+    ),
+    Ablation(
+        name="cluster-time",
+        safeguard="a broker ignores its wall clock while it disagrees with the cluster time",
+        promise="P11",
+        source="TigerBeetle's fault-tolerant clock",
+        expected=EARLY,
+        patch=Patch(Edit(ClusterTimeClock.now_ms, "else cluster_ms", "else wall_ms")),
+    ),
+    Ablation(
+        name="clocks-compared-at-start",
+        safeguard="a starting broker compares its clock with those of other machines before it can lead",
+        promise="P11",
+        source="TigerBeetle's fault-tolerant clock",
+        expected=EARLY,
+        patch=Patch(Edit(ClusterTimeKeeper._peers, "[:PEERS_MAX]", "[:0]")),
+    ),
+    Ablation(
+        name="clock-jump-grace",
+        safeguard="a jump of the clock that no majority of the machines confirms is ignored for a grace period",
+        promise="P11",
+        source="NTP's stepout threshold (RFC 5905)",
+        expected=EARLY,
+        patch=Patch(Edit(cluster_time.ClusterTime._unconfirmed, "now_ms + grace_ms", "now_ms")),
+    ),
+)

@@ -1,0 +1,115 @@
+"""Scenarios in which one broker, with a wrong clock or outdated settings, would delete acknowledged records."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.sim.ablations.deletions import EARLY
+from logcluster.sim.retention import wait_for_retention
+from logcluster.sim.scenarios.scenario import Scenario
+from logcluster.sim.scenarios.stage import ADMIN, Stage, StageOptions
+
+HOUR_MS: Final = 3_600_000
+SETTINGS: Final = {"broker.retention_check_interval_ms": 100}
+OPTIONS: Final = StageOptions(settings=SETTINGS)
+
+
+async def _fill(stage: Stage, replicas: list[int], retention_ms: int) -> None:
+    await stage.create_topic("orders", replicas, retention_ms=retention_ms, min_insync_replicas=1)
+    await stage.send(await stage.writer(), "orders", 3)
+
+
+def _expect_records(stage: Stage, node: int) -> None:
+    start_offset = stage.replica(node, "orders").log.log_start_offset
+    stage.expect(start_offset == 0, "expired-early", f"node-{node} has deleted the records below {start_offset}")
+
+
+async def _follower_is_first(stage: Stage) -> None:
+    leader, follower = stage.others(stage.controller())
+    await _fill(stage, [leader, follower], 1_000)
+    stage.machine(follower).clock.skew_ms = 900  # too little to be outvoted
+    stage.findings += await wait_for_retention(stage.world)
+
+
+async def _leader_with_old_settings(stage: Stage) -> None:
+    leader, follower = stage.others(stage.controller())
+    await _fill(stage, [leader, follower], 5_000)
+    stage.isolate(leader)
+    stage.cut(leader, ADMIN)
+    await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
+    await stage.ask(lambda client: client.admin.alter_topic("orders", {"retention.ms": str(HOUR_MS)}))
+    await stage.sleep(5_200)
+    _expect_records(stage, leader)
+
+
+async def _clock_jumps(stage: Stage) -> None:
+    leader = stage.controller()
+    await _fill(stage, [leader, *stage.others(leader)], HOUR_MS)
+    stage.machine(leader).clock.skew_ms = 12 * HOUR_MS
+    await stage.sleep(2_500)
+    _expect_records(stage, leader)
+
+
+async def _starts_with_wrong_clock(stage: Stage) -> None:
+    leader = stage.others(stage.controller())[0]
+    await _fill(stage, [leader], HOUR_MS)
+    stage.crash(leader)
+    stage.machine(leader).clock.skew_ms = 12 * HOUR_MS
+    with stage.counting_work():
+        await stage.running(leader)
+        await stage.wait_until(lambda: stage.log_is_there(leader, "orders"), "the broker leads again")
+        await stage.sleep(1_500)
+
+
+SCENARIOS: Final = (
+    Scenario(
+        name="follower-expires-first",
+        title="A follower applies retention by its own clock, and the next election spreads its log start",
+        source="Kafka's replicas apply retention independently",
+        safeguard="only the leader applies retention",
+        ablation="retention-by-leader",
+        expected=frozenset({"deleted-by-follower"}),
+        play=_follower_is_first,
+        options=OPTIONS,
+    ),
+    Scenario(
+        name="retention-raised-meanwhile",
+        title="An isolated leader deletes records by a retention that has since been raised",
+        source="Gray and Cheriton, SOSP 1989 (leases)",
+        safeguard="a broker that has lost the controller deletes nothing",
+        ablation="deletion-needs-controller",
+        expected=EARLY,
+        play=_leader_with_old_settings,
+        options=OPTIONS,
+    ),
+    Scenario(
+        name="leader-clock-jumps",
+        title="The leader's clock jumps half a day ahead, and retention empties the topic",
+        source="TigerBeetle's fault-tolerant clock",
+        safeguard="retention uses the cluster time",
+        ablation="cluster-time",
+        expected=EARLY,
+        play=_clock_jumps,
+        options=OPTIONS,
+    ),
+    Scenario(
+        name="start-with-wrong-clock",
+        title="A broker starts with a clock that is half a day ahead, and retention empties its partitions",
+        source="TigerBeetle's fault-tolerant clock",
+        safeguard="a starting broker compares its clock with those of other machines",
+        ablation="clocks-compared-at-start",
+        expected=EARLY,
+        play=_starts_with_wrong_clock,
+        options=OPTIONS,
+    ),
+    Scenario(
+        name="only-clock-jumps",
+        title="The clock of the only broker jumps half a day ahead, and retention empties the topic",
+        source="NTP's stepout threshold (RFC 5905)",
+        safeguard="an unconfirmed jump is ignored for a grace period",
+        ablation="clock-jump-grace",
+        expected=EARLY,
+        play=_clock_jumps,
+        options=StageOptions(brokers=1, settings=SETTINGS),
+    ),
+)

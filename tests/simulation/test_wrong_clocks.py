@@ -1,0 +1,73 @@
+"""What operators see of a wrong clock, and which time the brokers use meanwhile."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from logcluster.node import cluster_time
+from logcluster.sim.clock import EPOCH_MS
+from logcluster.sim.scenarios import SCENARIOS
+from logcluster.sim.scenarios.stage import StageOptions
+
+HOUR_MS = 3_600_000
+
+
+def play(script, **options):
+    scenario = replace(SCENARIOS["leader-clock-jumps"], play=script, options=StageOptions(**options))
+    assert scenario.run(ablated=False) == []
+
+
+def error_ms(stage, node):
+    return stage.machine(node).node.context.clock.now_ms() - EPOCH_MS - stage.world.now_ms
+
+
+@pytest.mark.parametrize(("skew_ms", "words"), [(HOUR_MS, "3600.0 s ahead of"), (-HOUR_MS, "3600.0 s behind")])
+def test_a_wrong_clock_is_ignored_and_reported_by_its_broker(skew_ms, words):
+    async def script(stage):
+        stage.machine(1).clock.skew_ms = skew_ms
+        assert abs(error_ms(stage, 1)) < 10
+        await stage.sleep(2_500)
+        assert all(abs(error_ms(stage, node)) < 10 for node in stage.others())
+        warnings = {node: stage.machine(node).node.component_warnings() for node in stage.others()}
+        assert [(node, one.check, one.message) for node, found in warnings.items() for one in found] == [
+            (1, "clock", f"its clock is {words} the cluster time")
+        ]
+        stage.machine(1).clock.skew_ms = 0
+        assert not stage.machine(1).node.component_warnings()
+
+    play(script)
+
+
+def test_a_correction_of_all_clocks_is_followed_within_seconds():
+    async def script(stage):
+        for node in stage.others():
+            stage.machine(node).clock.skew_ms = HOUR_MS
+        await stage.sleep(1_500)
+        assert all(abs(error_ms(stage, node) - HOUR_MS) < 10 for node in stage.others())
+
+    play(script)
+
+
+def test_a_suspension_of_the_only_machine_is_no_jump():
+    async def script(stage):
+        keeper = stage.machine(0).node.components.require(cluster_time.ClusterTimeKeeper)
+        keeper._comparison._suspended_ms = lambda: HOUR_MS
+        stage.machine(0).clock.skew_ms = HOUR_MS
+        await stage.sleep(1_500)
+        assert abs(error_ms(stage, 0) - HOUR_MS) < 10
+
+    play(script, brokers=1)
+
+
+def test_a_segment_without_timestamps_ages_by_the_cluster_time():
+    async def script(stage):
+        await stage.create_topic("orders", [0], retention_ms=HOUR_MS)
+        stage.machine(0).clock.skew_ms = -12 * HOUR_MS
+        writer = await stage.writer()
+        await stage.acked([writer.send("orders", timestamp_ms=5)])
+        await stage.sleep(500)
+        assert stage.replica(0, "orders").log.log_start_offset == 0
+
+    play(script, settings={"broker.retention_check_interval_ms": 100})

@@ -1,0 +1,34 @@
+"""The ablations of the safeguards against deletions on one broker's word."""
+
+from __future__ import annotations
+
+import pytest
+from support.sim.ablations_support import proves
+
+from logcluster.sim.scenarios import SCENARIOS
+
+pytestmark = pytest.mark.medium
+
+
+def passes(name):
+    return lambda: not SCENARIOS[name].run(ablated=False)
+
+
+def test_retention_by_leader():
+    proves("retention-by-leader", passes("follower-expires-first"))
+
+
+def test_deletion_needs_controller():
+    proves("deletion-needs-controller", passes("retention-raised-meanwhile"))
+
+
+def test_cluster_time():
+    proves("cluster-time", passes("leader-clock-jumps"))
+
+
+def test_clocks_compared_at_start():
+    proves("clocks-compared-at-start", passes("start-with-wrong-clock"))
+
+
+def test_clock_jump_grace():
+    proves("clock-jump-grace", passes("only-clock-jumps"))
