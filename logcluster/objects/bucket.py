@@ -39,6 +39,15 @@ _PROVIDERS: Final = {
     "az": _Provider("Azure", "Azure Blob Storage", "AzureStore", "AZURE", ("AZURE_STORAGE_ENDPOINT",), ("endpoint",)),
 }
 _NO_BUCKET_CODES: Final = ("NoSuchBucket", "ContainerNotFound")
+_DENIAL_CODES: Final = frozenset(
+    {"AccessDenied", "AccessDeniedException", "AllAccessDisabled", "InvalidAccessKeyId", "SignatureDoesNotMatch"}
+    | {"InvalidToken", "InvalidIdentityToken", "InvalidSecurity", "AuthorizationPermissionMismatch"}
+)
+"""S3 also sends these with status 400, or with 200 for one key of a deletion."""
+_EXPIRY_CODES: Final = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
+_CODE: Final = re.compile(r"(?:<Code>|\(code: |\bcode: \")([A-Za-z][\w.]{0,59})[<)\"]")
+UNLIMITED: Final = "24h"
+"""For obstore's `timeout`, which covers the whole request, and would end one that is slow but makes progress."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,25 +125,34 @@ class Bucket:
         try:
             yield
         except self._errors as error:
-            problem, hint = self._diagnose(str(error))
-            raise self._purpose.error(f"cannot {action} {self._location}/{name}: {problem}", hint=hint) from None
+            raise self.error(action, name, *self._diagnose(str(error))) from None
+
+    def error(self, action: str, name: str, problem: str, hint: str) -> LogClusterError:
+        return self._purpose.error(f"cannot {action} {self._location}/{name}: {problem}", hint=hint)
 
     def _diagnose(self, text: str) -> tuple[str, str]:
         provider, bucket = self._provider, self._location.bucket
         service, variables = self._endpoint or provider.service, f"{provider.variable_prefix}_*"
-        code = found[1] if (found := re.search(r"<Code>(\w{1,60})</Code>", text)) else ""
+        code = found[1] if (found := _CODE.search(text)) else ""
         status = found[1] if (found := re.search(r"status(?: code)?: (\d{3})", text)) else ""
         answer = " ".join(part for part in (status, code) if part)
         if code in _NO_BUCKET_CODES or (status == "404" and code != "NoSuchUpload"):
-            return f"bucket {bucket!r} does not exist at {service}", self._purpose.no_bucket_hint
-        if status in {"401", "403"}:
+            return f"bucket {bucket!r} does not exist at {service} ({answer})", self._purpose.no_bucket_hint
+        if code in _EXPIRY_CODES:
+            return f"the credentials have expired ({answer})", f"renew the {variables} credentials, and restart"
+        if code == "RequestTimeTooSkewed":
+            return f"{service} rejected the time of the request ({answer})", "correct the clock of this machine"
+        if status in {"401", "403"} or code in _DENIAL_CODES:
             return (
                 f"{service} denied access ({answer})",
                 f"check the {variables} credentials, and that they may list the bucket and get, put and delete its "
                 "objects; new credentials take effect after a restart",
             )
         if self._location.scheme == "s3" and ("redirect" in text.lower() or code == "AuthorizationHeaderMalformed"):
-            return f"bucket {bucket!r} is in another region", "set AWS_REGION to the region of the bucket"
+            problem = f"bucket {bucket!r} is in another region ({answer or 'a redirect'})"
+            return problem, "set AWS_REGION to the region of the bucket"
+        if status.startswith("4") and status not in {"408", "429"} and code not in {"RequestTimeout", "NoSuchUpload"}:
+            return f"{service} responded with {answer}", "look up this code, and check the settings of the bucket"
         if answer:
             return f"{service} responded with {answer}", "check the status of the service, and try again"
         if "certificate" in text.lower():
@@ -143,6 +161,11 @@ class Bucket:
             f"no valid response from {service}, or from the service that issues its credentials",
             f"check the endpoint ({self._purpose.endpoint_option}), the other {variables} variables and the network",
         )
+
+
+def is_timeout(error: Exception) -> bool:
+    """Whether a request has exceeded a time limit of obstore or asyncio, or the service has given up on it."""
+    return isinstance(error, TimeoutError) or any(word in str(error) for word in ("kind: Timeout", ">RequestTimeout<"))
 
 
 def is_object_missing(error: FileNotFoundError) -> bool:

@@ -11,7 +11,7 @@ from logcluster.record.compression import Buffer
 class ObjectStore(Protocol):
     """The immutable objects below one location. Names are relative, with `/` between their parts.
 
-    No method blocks the event loop, and each has a time limit. Each raises `RemoteStorageUnavailable` if the store
+    No method blocks the event loop, or waits for ever. Each raises `RemoteStorageUnavailable` if the store
     cannot be used. A write or deletion that fails or is cancelled may still take effect, even much later.
     """
 

@@ -8,8 +8,9 @@ from support.s3 import needs_weed
 
 from chaos.object_store import request
 from logcluster.model.errors import RemoteStorageUnavailable
-from logcluster.objects.bucket_store import PART_BYTES, PARTS_IN_FLIGHT
+from logcluster.objects.bucket_writer import PARTS_IN_FLIGHT
 from logcluster.objects.opening import open_object_store
+from logcluster.objects.uplink import PART_BYTES
 
 pytestmark = [needs_weed, pytest.mark.long, pytest.mark.timeout(180)]
 

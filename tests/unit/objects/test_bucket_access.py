@@ -103,7 +103,11 @@ async def test_the_hint_for_a_missing_bucket_warns_against_replacing_it(server):
     ("scheme", "fault", "text"),
     [
         ("s3", (403, "AccessDenied"), r"denied access \(403 AccessDenied\)"),
-        ("s3", (404, "NoSuchBucket"), "bucket 'b' does not exist"),
+        ("s3", (404, "NoSuchBucket"), r"bucket 'b' does not exist .*\(404 NoSuchBucket\)"),
+        ("s3", (400, "ExpiredToken"), r"expired \(400 ExpiredToken\) renew the AWS_\* credentials"),
+        ("s3", (400, "InvalidToken"), r"denied access \(400 InvalidToken\)"),
+        ("s3", (400, "KMS.DisabledException"), r"400 KMS\.DisabledException .* settings of the bucket"),
+        ("s3", (403, "RequestTimeTooSkewed"), r"\(403 RequestTimeTooSkewed\) correct the clock"),
         ("gs", (403, "AccessDenied"), r"denied access .* GOOGLE_\*"),
         ("gs", (404, "NoSuchBucket"), "bucket 'b' does not exist"),
         ("az", (403, "AuthenticationFailed"), r"denied access .* AZURE_\*"),

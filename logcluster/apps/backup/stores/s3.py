@@ -9,7 +9,8 @@ from typing import Final
 from logcluster.apps.backup.stores.store import Store
 from logcluster.model.errors import BackupStoreFailed, InvalidConfig
 from logcluster.model.tiering.location import parse_bucket_url
-from logcluster.objects.bucket import Bucket, Purpose
+from logcluster.objects.bucket import UNLIMITED, Bucket, Purpose, is_object_missing
+from logcluster.objects.bucket_writer import BucketWriter
 from logcluster.runtime.disk import DiskExecutor
 
 _BACKUPS: Final = Purpose(
@@ -42,19 +43,21 @@ class S3Store(Store):
         self.disk = disk
         self._bucket = bucket = Bucket(location, _BACKUPS, endpoint=endpoint, environment=environment)
         self._has_responded = False
-        self._first = bucket.connect(_FIRST_RETRIES, timeout="10s")
-        self._client = bucket.connect(_RETRIES, timeout="60s")
+        self._first = bucket.connect(_FIRST_RETRIES, timeout=UNLIMITED, read_timeout="10s")
+        self._client = bucket.connect(_RETRIES, timeout=UNLIMITED, read_timeout="60s")
+        self._writer = BucketWriter(bucket, self._client, _RETRIES)
 
     async def put(self, name: str, data: bytes) -> None:
-        with self._bucket.translating("write", name):
-            await self._client.put_async(name, data, use_multipart=False)
+        await self._writer.put(name, data, is_patient=True)
 
     async def get(self, name: str, *, size_bytes_max: int) -> bytes | None:
         with self._bucket.translating("read", name):
             try:
                 response = await self._client.get_async(name)
-            except FileNotFoundError:
-                return None
+            except FileNotFoundError as error:
+                if is_object_missing(error):
+                    return None
+                raise
             if response.meta["size"] > size_bytes_max:
                 return bytes(await self._client.get_range_async(name, start=0, end=size_bytes_max + 1))
             return bytes(await response.bytes_async())
@@ -70,8 +73,9 @@ class S3Store(Store):
         with self._bucket.translating("delete", name):
             try:
                 await self._client.delete_async(name)
-            except FileNotFoundError:
-                return
+            except FileNotFoundError as error:
+                if not is_object_missing(error):
+                    raise
 
     async def sync(self) -> None:
         """An object is durable when its upload is acknowledged."""
