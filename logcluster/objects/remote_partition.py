@@ -1,9 +1,9 @@
-"""Reads the objects of one tiered partition, and verifies them. Brokers and backups share it."""
+"""Accesses the objects of one tiered partition, and verifies what it reads. Brokers and backups share it."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from logcluster.core.tiering.blocks import Block, BlockEntry, decode_block, decode_index
@@ -24,6 +24,18 @@ class RemotePartition:
 
     def path(self, name: str) -> str:
         return f"{self.folder}/{name}"
+
+    async def names(self) -> set[str]:
+        """The names of all objects, within the folder."""
+        return {path.removeprefix(f"{self.folder}/") async for path in self.store.names(self.folder)}
+
+    async def put(self, name: str, data: bytes) -> None:
+        """Write a small object."""
+
+        async def parts() -> AsyncIterator[bytes]:
+            yield data
+
+        await self.store.put(self.path(name), parts())
 
     async def listing(self, name: str) -> Listing:
         """Read a manifest or a page. A missing one may just have been replaced, so that error is retriable."""

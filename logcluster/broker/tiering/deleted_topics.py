@@ -17,6 +17,7 @@ from typing import Final
 from logcluster.broker.tiering.status import TieringStatus
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.tiering_settings import may_have_objects
+from logcluster.core.tiering.forks import is_kept, parse_marker
 from logcluster.core.tiering.names import cluster_folder, parse_path, parse_topic_folder
 from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.objects.store import ObjectStore
@@ -101,11 +102,17 @@ class DeletedTopics:
         self._report(frozenset(unknown))
 
     async def _empty(self, folder: str) -> bool:
-        """Delete what brokers have written in a topic's folder; returns False if it also has other objects."""
+        """Delete what this cluster has written in a topic's folder; returns False if it also has other objects."""
+        reserved: dict[str, list[range]] = {}
+        async for name in self._store.names(folder):
+            partition, _, last = name.rpartition("/")
+            if revisions := parse_marker(last):
+                reserved.setdefault(partition, []).append(revisions)
         is_emptied, count = True, 0
         names: list[str] = []
         async for name in self._store.names(folder):
-            if parse_path(name) is None:
+            partition, _, last = name.rpartition("/")
+            if parse_path(name) is None or is_kept(last, reserved.get(partition, ())):
                 is_emptied = False
                 continue
             names.append(name)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+from logcluster.core.tiering.forks import replacements
 from logcluster.core.tiering.manifest import Extent, Listing
 from logcluster.model.errors import RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.model.ids import TopicPartition
@@ -9,18 +12,38 @@ from logcluster.model.tiering.remote_log import RemoteLog
 from logcluster.objects.remote_partition import RemotePartition
 from logcluster.objects.store import ObjectStore
 
+_REPLACED_HINT: Final = (
+    "retry: the store has a newer manifest, from which a new leader recovers the list of segments; if this persists, "
+    "restart the partition's leader"
+)
+
+
+def last_resort(partition: TopicPartition, offset: int) -> str:
+    """The call that deletes all records below an offset."""
+    return f"`admin.delete_records({{{tuple(partition)}: {offset}}})`"
+
 
 class LeaderFolder(RemotePartition):
-    """The folder of a partition that this broker leads."""
+    """The folder of a partition that this broker leads.
 
-    def __init__(self, store: ObjectStore, folder: str, partition: TopicPartition) -> None:
+    Args:
+        local_offset: the first offset that is also on this broker's disk.
+    """
+
+    def __init__(self, store: ObjectStore, folder: str, partition: TopicPartition, local_offset: int) -> None:
         super().__init__(store, folder)
         self._partition = partition
+        self._local_offset = local_offset
 
     async def manifest(self, remote: RemoteLog) -> Listing:
         """Read the committed manifest, which every upload needs."""
         offsets = range(min(remote.start_offset, remote.end_offset - 1), remote.end_offset)
-        return await self._listing_of(remote.manifest, offsets, stops_uploads=True)
+        try:
+            return await self._listing_of(remote.manifest, offsets, stops_uploads=True)
+        except RemoteStorageUnavailable as error:
+            if "object" in error.facts and replacements(await self.names(), remote):
+                raise RemoteStorageUnavailable(error.message, hint=_REPLACED_HINT, **error.facts) from None
+            raise
 
     async def page(self, page: Extent, *, stops_uploads: bool = False) -> Listing:
         """Read a page. `stops_uploads` says that the caller cannot upload without it."""
@@ -34,10 +57,12 @@ class LeaderFolder(RemotePartition):
                 raise
             effect = ", and uploads have stopped" if stops_uploads else ""
             remedy = "restore the object in the store" if isinstance(error, RemoteDataDamaged) else error.hint
+            is_local = self._local_offset < offsets.stop
+            saving = f"copy the records from offset {self._local_offset} on, which are still readable, and then "
             raise type(error)(
                 f"offsets {offsets.start} to {offsets.stop - 1} cannot be read{effect}: {error.message}",
-                hint=f"{remedy}; only if the object is lost for good, give up these and all older records with "
-                f"`admin.delete_records({{{tuple(self._partition)}: {offsets.stop}}})`",
+                hint=f"{remedy}; only if the object is lost for good, {saving if is_local else ''}"
+                f"give up these and all older records with {last_resort(self._partition, offsets.stop)}",
                 first_offset=offsets.start,
                 next_offset=offsets.stop,
                 **error.facts,

@@ -136,8 +136,9 @@ class LedPartition:
 
     def _locally_expired_offset(self) -> int:
         replica, config = self._replica, self._replica.config
-        # While the store fails, the local copies are the only readable ones.
-        if not self._relies_on_store or self._is_failing or self.unshared_replicas():
+        # While the store fails, the local copies are the only readable ones. After a restore, they may be the last.
+        is_in_store = self._relies_on_store and self._writer.has_read_manifest
+        if not is_in_store or self._is_failing or self.unshared_replicas():
             return 0
         return local_log.expired_offset(
             replica,

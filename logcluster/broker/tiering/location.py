@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
+from logcluster.broker.tiering.folder import last_resort
 from logcluster.broker.tiering.sharing import is_readable
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.tiering.names import parse_name, partition_folder
@@ -51,11 +52,13 @@ class LocationCheck:
                 return
         if witnesses:
             self._skipped_count = skipped_count + len(witnesses)
+            first = witnesses[0]
             raise RemoteStorageUnavailable(
                 "nothing is uploaded, because the object store lacks the objects that the cluster has uploaded for "
                 + ", ".join(str(witness.name) for witness in witnesses),
-                hint=f"{MISSING_HINT}; only if its objects are lost for good, give up the records of those topics with "
-                "`logcluster topic empty NAME`",
+                hint=f"{MISSING_HINT}; only if its objects are lost for good, copy what is still readable of each of "
+                "these partitions, and then give up its uploaded records, as in "
+                + last_resort(first.name, first.remote.end_offset),
             )
 
     def _witnesses(self, skipped_count: int) -> list[_Witness]:

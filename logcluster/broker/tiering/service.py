@@ -88,7 +88,7 @@ class Tiering:
                 hint="set tiering.url on every broker, and restart it",
             )
         folder = partition_folder(self._replicas.cluster_id, replica.topic_id_partition)
-        return LeaderFolder(self._store, folder, replica.topic_partition)
+        return LeaderFolder(self._store, folder, replica.topic_partition, replica.log.log_start_offset)
 
     async def _run(self) -> None:
         hosted, clock = self._replicas.hosted, self._replicas.clock

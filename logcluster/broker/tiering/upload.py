@@ -10,7 +10,7 @@ from typing import Final
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import read_blocking
 from logcluster.core.tiering.blocks import BLOCK_SIZE_BYTES, SegmentBuilder
-from logcluster.core.tiering.manifest import Extent, Listing, encode_listing, full_page, page_of
+from logcluster.core.tiering.manifest import PAGE_SEGMENTS, Extent, Listing, encode_listing, full_page, page_of
 from logcluster.core.tiering.names import Kind, object_name
 from logcluster.model.errors import OffsetNotAvailable
 from logcluster.model.limits import MIB
@@ -41,12 +41,13 @@ class Revision:
         self._disk = disk
         self._entropy = entropy
 
-    async def put_segment(self, offsets: range, *, age_timestamp_ms: int) -> Extent:
-        """Upload the batches of a local range, or as many of them as one object takes."""
+    async def put_segment(self, offsets: range, *, age_timestamp_ms: int, halvings: int = 0) -> Extent:
+        """Upload the batches of a local range, or as many of them as one object takes, halved so many times."""
         name, builder = self._name("segment"), SegmentBuilder(offsets.start)
+        size_bytes_max = OBJECT_SIZE_BYTES >> halvings
 
         async def parts() -> AsyncIterator[bytes]:
-            while builder.next_offset < offsets.stop and builder.size_bytes < OBJECT_SIZE_BYTES:
+            while builder.next_offset < offsets.stop and builder.size_bytes < max(size_bytes_max, 1):
                 yield await self._disk.run(partial(_next_block, self._log, builder, offsets.stop))
             yield builder.index()
 
@@ -55,6 +56,20 @@ class Revision:
 
     async def put_page(self, segments: Sequence[Extent]) -> Extent:
         return page_of(await self._put_listing("page", segments), segments)
+
+    async def put_leading_pages(self, extents: Sequence[Extent]) -> Listing:
+        """Move the segments that precede a page into pages, as a manifest requires."""
+        pages: list[Extent] = []
+        segments: list[Extent] = []
+        for extent in extents:
+            if extent.is_page:
+                for first in range(0, len(segments), PAGE_SEGMENTS):
+                    pages.append(await self.put_page(segments[first : first + PAGE_SEGMENTS]))
+                pages.append(extent)
+                segments = []
+            else:
+                segments.append(extent)
+        return (*pages, *segments)
 
     async def finish(self, manifest: Listing, *, start_offset: int) -> RemoteLog:
         """Write the manifest, unless it is empty, and return the state to commit."""
@@ -79,11 +94,8 @@ class Revision:
         return replace(proposed, manifest=await self._put_listing("manifest", manifest))
 
     async def _put_listing(self, kind: Kind, listing: Sequence[Extent]) -> str:
-        async def parts() -> AsyncIterator[bytes]:
-            yield encode_listing(listing)
-
         name = self._name(kind)
-        await self._folder.store.put(self._folder.path(name), parts())
+        await self._folder.put(name, encode_listing(listing))
         return name
 
     def _name(self, kind: Kind) -> str:

@@ -1,7 +1,7 @@
 """Changes the objects of one partition while this broker leads it: uploads, pruning and sweeps, one at a time.
 
 Invariants: objects are written before the revision that lists them is proposed. An object is deleted only after a
-committed revision has dropped it, or by the rule of `core.tiering.names`.
+committed revision has dropped it, or by the rules of `core.tiering.names` and `core.tiering.forks`.
 """
 
 from __future__ import annotations
@@ -20,16 +20,24 @@ from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.broker.tiering.garbage import sweep
 from logcluster.broker.tiering.location import LocationCheck
 from logcluster.broker.tiering.ports import RemoteLogCommitter, StoreSharing
+from logcluster.broker.tiering.salvage import surviving_extents
 from logcluster.broker.tiering.status import TieringStatus
 from logcluster.broker.tiering.upload import OBJECT_SIZE_BYTES, Revision
+from logcluster.core.tiering.forks import marker_name, replacements, reserved_revisions, revisions_to_reserve
 from logcluster.core.tiering.manifest import Extent, Listing, count_below, expired_offset
+from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.model.probes import probe
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.runtime.entropy import Entropy
+from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
 
+log = get_logger("tiering")
+
 SEGMENTS_PER_REVISION_MAX: Final = 16
+HALVINGS_MAX: Final = 6
+"""Of the size of an upload. Smaller ones complete between the failures of a slow and unreliable link."""
 SWEEP_DELAY_MS: Final = 10_000
 """After an election or a failure. The requests of the earlier attempt have usually ended by then."""
 SWEEP_INTERVAL_MS: Final = 6 * 60 * 60 * 1000
@@ -63,6 +71,11 @@ class RemoteWriter:
         self._replica = leadership.replica
         self._services = services
         self._clock = leadership.replica.clock
+        self._is_claimed = False
+        self._claim_revision = 0
+        self._replaced_manifest: str | None = None
+        """The committed manifest, if the claim found newer ones in its place."""
+        self._halvings = 0
         self._manifest = ""
         self._oldest: Extent | None = None
         """The first segment of that manifest, so that retention is checked without the store."""
@@ -74,6 +87,11 @@ class RemoteWriter:
         return self._must_prune() or self._is_sweep_due or self._next_upload() is not None
 
     @property
+    def has_read_manifest(self) -> bool:
+        """Whether this leadership has seen a committed manifest in the store."""
+        return bool(self._manifest)
+
+    @property
     def is_behind(self) -> bool:
         """Whether more than one segment could be uploaded now. One is normal, just after it was closed."""
         upload = self._next_upload()
@@ -82,12 +100,12 @@ class RemoteWriter:
     async def work(self) -> None:
         """Do one round of what is due. Cancellation: objects may be left for a sweep."""
         replica = self._replica
-        if replica.remote == NO_REMOTE_LOG:
-            if self._next_upload() is None:
-                return
-            self._services.folder_of(replica)
-            # From now on every leader sweeps the folder, even if no upload ever succeeds.
-            await self.commit(RemoteLog(revision=1))
+        if replica.remote == NO_REMOTE_LOG and self._next_upload() is None:
+            return
+        if not self._is_claimed:
+            await self._claim()
+        if self._replaced_manifest == replica.remote.manifest:
+            await self._salvage()
         if self._must_prune() and await self._prune():
             return  # more may have expired, including local segments, which then need no upload
         if self._next_upload() is not None:
@@ -107,6 +125,54 @@ class RemoteWriter:
         replica.set_remote(committed)
         leadership.on_remote_log()
         return (committed.revision, committed.manifest) == (proposed.revision, proposed.manifest)
+
+    # -- other histories ---------------------------------------------------------------------------------------------
+
+    async def _claim(self) -> None:
+        """Commit a revision before this leadership writes or deletes anything; see `core.tiering.forks`.
+
+        From then on every leader sweeps the folder, even if no upload ever succeeds.
+        """
+        replica, folder = self._replica, self._services.folder_of(self._replica)
+        names = await folder.names()
+        if revisions_to_reserve(names, replica.remote):
+            await self.commit(NO_REMOTE_LOG)  # refused if they are the revisions of a successor
+        if reserved := revisions_to_reserve(names, replica.remote):
+            marker = marker_name(reserved)
+            await folder.put(marker, b"A restored cluster keeps the objects of these revisions.\n")
+            log.warning("tiering_objects_kept", partition=str(replica.topic_partition), marker=folder.path(marker))
+            names.add(marker)
+        # Never below an earlier attempt, which could otherwise still be committed, and undo later revisions.
+        ends = [revisions.stop for revisions in reserved_revisions(names)]
+        self._claim_revision = max(replica.remote.revision + 1, self._claim_revision, *ends)
+        self._replaced_manifest = replica.remote.manifest if replacements(names, replica.remote) else None
+        await self.commit(replace(replica.remote, revision=self._claim_revision))
+        self._is_claimed = True
+
+    async def _salvage(self) -> None:
+        """List the segments of a replaced manifest again. Those that only the disk still has are uploaded again."""
+        replica = self._replica
+        base, folder, revision = replica.remote, self._services.folder_of(replica), self._revision()
+        surviving = await surviving_extents(folder, await folder.names(), base) if base.has_records else None
+        if surviving is None:
+            self._replaced_manifest = None
+            return
+        offset = max(replica.hidden_offset, replica.log.log_start_offset)
+        end_offset = surviving[0].base_offset if surviving else base.end_offset
+        uploaded: list[Extent] = []
+        while offset < end_offset:
+            segment = await revision.put_segment(range(offset, end_offset), age_timestamp_ms=self._clock.now_ms())
+            uploaded.append(segment)
+            offset = segment.next_offset
+        manifest = await revision.put_leading_pages((*uploaded, *surviving))
+        start_offset = manifest[0].base_offset if manifest else end_offset
+        if await self.commit(await revision.finish(manifest, start_offset=start_offset)):
+            log.warning(
+                "tiering_manifest_recovered",
+                partition=str(replica.topic_partition),
+                start_offset=replica.start_offset,
+                missing_offsets=max(0, start_offset - base.start_offset),
+            )
 
     # -- uploads -----------------------------------------------------------------------------------------------------
 
@@ -128,19 +194,27 @@ class RemoteWriter:
         if not manifest:
             await self._check_location()
         segments: list[Extent] = []
-        size_bytes = 0
-        while len(segments) < SEGMENTS_PER_REVISION_MAX and size_bytes < OBJECT_SIZE_BYTES:
+        size_bytes, size_bytes_max = 0, max(OBJECT_SIZE_BYTES >> self._halvings, 1)
+        while len(segments) < SEGMENTS_PER_REVISION_MAX and size_bytes < size_bytes_max:
             upload = self._next_upload(segments[-1].next_offset if segments else None)
             if upload is None:
                 break
-            segments.append(await revision.put_segment(upload.offsets, age_timestamp_ms=upload.age_timestamp_ms))
-            size_bytes += segments[-1].size_bytes
+            try:
+                segment = await revision.put_segment(
+                    upload.offsets, age_timestamp_ms=upload.age_timestamp_ms, halvings=self._halvings
+                )
+            except RemoteStorageUnavailable:
+                self._halvings = min(self._halvings + 2, HALVINGS_MAX)
+                raise
+            segments.append(segment)
+            size_bytes += segment.size_bytes
         if not segments:
             return
         failpoint("tiering.after_upload")
         # The upload may have skipped hidden records, whose deletion must then be committed with it.
         start_offset = replica.hidden_offset if manifest else segments[0].base_offset
         await self._replace_manifest(base, revision, (*manifest, *segments), start_offset=start_offset, dropped=[])
+        self._halvings = max(self._halvings - 1, 0)
         status.uploaded_bytes += size_bytes
         status.uploaded_segment_count += len(segments)
         active = replica.log.files.segments.active

@@ -19,6 +19,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 
 _UPLOADED: Final = '    failpoint("tiering.after_upload")\n'
 _COMMIT: Final = "    if not await self.commit(proposed):\n"
+_NO_COPIES: Final = "no run restores all disks from a copy; directed simulations do"
 
 
 def _ablation(
@@ -107,7 +108,7 @@ ABLATIONS: Final = (
         "tiering-sweep",
         "a leader deletes what failed uploads and deposed leaders have left",
         "remote-orphan",
-        Edit(garbage.sweep, "        garbage.append(path)\n", ""),
+        Edit(garbage.sweep, "        garbage.append(folder.path(name))\n", ""),
         promise="P10",
     ),
     _ablation(
@@ -116,6 +117,30 @@ ABLATIONS: Final = (
         "remote-orphan",
         Edit(DeletedTopics._delete, "    await self._store.delete(names)\n", ""),
         promise="P10",
+    ),
+    _ablation(
+        "tiering-other-history-kept",
+        "a cluster that starts from a copy never sweeps what was uploaded after the copy",
+        "remote-object-missing",
+        Edit(garbage.sweep, " or is_kept(name, reserved)", ""),
+        promise="P1",
+        dormant=_NO_COPIES,
+    ),
+    _ablation(
+        "tiering-revision-before-objects",
+        "a leader commits a revision before it writes, so that a copy can tell its objects from garbage",
+        "remote-object-missing",
+        Edit(RemoteWriter._claim, "replica.remote.revision + 1", "replica.remote.revision"),
+        promise="P1",
+        dormant=_NO_COPIES,
+    ),
+    _ablation(
+        "tiering-manifest-before-trim",
+        "a new leader deletes local segments only after it has read the manifest that lists their objects",
+        "remote-record-lost",
+        Edit(LedPartition._locally_expired_offset, "self._writer.has_read_manifest", "True"),
+        promise="P1",
+        dormant=_NO_COPIES,
     ),
     _ablation(
         "tiering-shared-store",

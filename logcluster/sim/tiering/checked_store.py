@@ -10,6 +10,7 @@ from unittest.mock import patch
 from logcluster.broker.tiering import deleted_topics, led_partition, reader, service, upload, writer
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.tiering import manifest
+from logcluster.core.tiering.forks import is_kept, reserved_revisions
 from logcluster.sim.invariants.context import Context
 from logcluster.sim.tiering.invariants import RemoteLogs, Tracked
 from logcluster.sim.tiering.store import Bucket, StoreClient
@@ -62,8 +63,13 @@ class CheckedStore:
         partitions = self.logs.partitions.values()
         needed = {path for tracked in partitions for path in tracked.listed}
         leaderless = {tracked.folder for tracked in partitions if tracked.topic in excused}
+        # While a manifest is hidden, a failed attempt looks like the manifest of another history.
+        markers = [path for path in self.bucket.objects if self.bucket.has_had_damage and path.endswith(".kept")]
         for path in self.bucket.objects:
-            if path not in needed and path.rpartition("/")[0] not in leaderless:
+            folder, _, name = path.rpartition("/")
+            reserved = reserved_revisions(marker.removeprefix(f"{folder}/") for marker in markers)
+            is_excused = folder in leaderless or path in markers or is_kept(name, reserved)
+            if path not in needed and not is_excused:
                 yield "remote-orphan", f"no committed manifest lists {path}"
         for tracked in partitions:
             if tracked.topic not in excused:

@@ -47,11 +47,11 @@ def test_a_first_upload_waits_for_the_store_that_has_the_other_objects(way_out):
         await start_refused_topic(cluster)
         assert cluster.objects() == [stray]
         (problem,) = await cluster.problems()
-        assert "old-0" in problem.message and "logcluster topic empty" in problem.hint
+        assert "old-0" in problem.message and "delete_records({('old', 0): 9})" in problem.hint
         if way_out == "bring back":
             cluster.bucket.objects.update(real)
         elif way_out == "empty":
-            await cluster.client.admin.delete_records({("old", 0): 12})
+            await cluster.client.admin.delete_records({("old", 0): 9})
         else:
             await cluster.client.admin.delete_topic("old")
         await cluster.wait_until_only_the_tail_is_local()

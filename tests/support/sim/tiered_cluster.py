@@ -1,7 +1,10 @@
 """A simulated cluster with an object store, and one tiered topic named `t`."""
 
+import asyncio
+import copy
+from contextlib import AsyncExitStack
+
 from logcluster.client.connections import call
-from logcluster.core.tiering.names import parse_name
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.tiering.store import Bucket, Outage, StoreClient
 from logcluster.sim.world import World, WorldOptions
@@ -22,8 +25,8 @@ def values(count, first=0):
 
 
 class TieredCluster:
-    def __init__(self, world, bucket, client):
-        self.world, self.bucket, self.client = world, bucket, client
+    def __init__(self, world, bucket, client, clients=None):
+        self.world, self.bucket, self.client, self.clients = world, bucket, client, clients
 
     async def create(self, config=None, *, topic="t", partitions=1):
         await self.client.admin.create_topic(topic, partitions=partitions, config={**TIERED, **(config or {})})
@@ -63,7 +66,7 @@ class TieredCluster:
         return self.partition_on(self.leader_node()).replica
 
     def objects(self, kind=None):
-        return sorted(path for path in self.bucket.objects if kind in {None, parse_name(path.rpartition("/")[2]).kind})
+        return sorted(path for path in self.bucket.objects if kind in {None, path.rpartition(".")[2]})
 
     async def wait(self, condition, what="the condition", timeout_ms=60_000):
         def holds():
@@ -76,6 +79,26 @@ class TieredCluster:
 
     async def wait_until_only_the_tail_is_local(self):
         await self.wait(lambda: self.leader.log.segment_count == 1 and self.leader.log.log_start_offset > 0, "tiering")
+
+    async def copy_disks(self):
+        """Stop all nodes, copy their disks, and start them again."""
+        return await self._while_stopped(lambda node: copy.deepcopy((node.disk._root, node.stores)))
+
+    async def restore_disks(self, copies):
+        def restore(node):
+            node.disk._root, node.stores = copy.deepcopy(copies[node.node_id])
+
+        await self._while_stopped(restore)
+
+    async def _while_stopped(self, work):
+        nodes = self.world.nodes.values()
+        await asyncio.gather(*(node.stop() for node in nodes))
+        results = {node.node_id: work(node) for node in nodes}
+        for node in nodes:
+            node.start()
+        await self.wait(lambda: len(self.running()) == len(nodes) and self.leader_node(), "the start")
+        self.client = await self.clients.enter_async_context(self.world.connect(self.world.driver))
+        return results
 
     def outage(self, kind, node_id=None):
         return self.bucket.suffering(Outage(kind, node_id))
@@ -104,13 +127,13 @@ def play_tiered(script, *, seed=1, brokers=1, settings=None):
 
     async def main():
         await world.start()
-        async with world.connect(world.driver) as client:
+        async with world.connect(world.driver) as client, AsyncExitStack() as clients:
             while True:
                 try:
                     await client.admin.create_topic("probe", config=TIERED, validate_only=True)
                     break
                 except LogClusterError:
                     await world.sleep_ms(200)
-            return await script(TieredCluster(world, bucket, client))
+            return await script(TieredCluster(world, bucket, client, clients))
 
     return world.run(main)

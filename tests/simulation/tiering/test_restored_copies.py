@@ -1,0 +1,144 @@
+"""A cluster starts from a copy of all its disks, after the original has gone on using the store."""
+
+from contextlib import nullcontext
+
+import pytest
+from support.sim.backups import log_of
+from support.sim.tiered_cluster import play_tiered, values
+
+from logcluster.broker.tiering import upload, writer
+from logcluster.core.tiering import manifest
+from logcluster.sim import ablations
+
+
+@pytest.fixture(autouse=True)
+def small_limits(monkeypatch):
+    monkeypatch.setattr(writer, "SWEEP_DELAY_MS", 500)
+    for module in (manifest, upload):
+        monkeypatch.setattr(module, "PAGE_SEGMENTS", 4)
+
+
+async def write(cluster, records):
+    await cluster.send(records)
+    await cluster.wait(lambda: cluster.leader.remote.end_offset >= cluster.leader.high_watermark - 3, "the uploads")
+    await cluster.world.sleep_ms(2_000)
+
+
+async def readable(cluster):
+    await cluster.world.sleep_ms(2_000)
+    return [record[3] for record in (await log_of(cluster.client, "t"))[2]]
+
+
+async def delete_below(cluster, offset):
+    await cluster.client.admin.delete_records({("t", 0): offset})
+    await cluster.world.sleep_ms(2_000)
+
+
+@pytest.mark.parametrize(("brokers", "later_count"), [(1, 3), pytest.param(3, 15, marks=pytest.mark.medium)])
+def test_a_copy_reads_its_records_goes_on_uploading_and_leaves_the_original_intact(brokers, later_count):
+    async def script(cluster):
+        await cluster.fill(19)
+        copy = await cluster.copy_disks()
+        await write(cluster, values(later_count, 19))
+        original, objects = await cluster.copy_disks(), dict(cluster.bucket.objects)
+        await cluster.restore_disks(copy)
+        assert await readable(cluster) == values(19)
+        await write(cluster, values(12, 100))
+        await cluster.copy_disks()  # the next leader sweeps too
+        assert await readable(cluster) == values(19) + values(12, 100)
+        assert objects.items() <= cluster.bucket.objects.items() and await cluster.problems() == ()
+
+        objects = dict(cluster.bucket.objects)
+        await cluster.restore_disks(original)
+        assert await readable(cluster) == values(19 + later_count)
+        assert objects.items() <= cluster.bucket.objects.items()
+
+    play_tiered(script, brokers=brokers)
+
+
+@pytest.mark.parametrize(("deleted_offset", "first"), [(6, 6), (27, 18)])
+def test_a_copy_starts_after_the_records_that_are_gone_from_the_store(deleted_offset, first):
+    async def script(cluster):
+        await cluster.fill(25 if deleted_offset < 18 else 19)
+        await cluster.wait_until_only_the_tail_is_local()
+        count, copy = cluster.leader.high_watermark, await cluster.copy_disks()
+        await write(cluster, values(15, count))
+        await delete_below(cluster, deleted_offset)
+        await cluster.restore_disks(copy)
+        assert await readable(cluster) == values(count - first, first)
+
+    play_tiered(script)
+
+
+@pytest.mark.parametrize("ablation", [None, "tiering-manifest-before-trim"])
+def test_a_copy_uploads_again_what_only_its_disks_still_have(ablation):
+    async def script(cluster):
+        await cluster.create({"local.retention.bytes": -1, "local.retention.ms": 15_000})
+        await write(cluster, values(28))
+        copy = await cluster.copy_disks()
+        await delete_below(cluster, 6)
+        await cluster.world.sleep_ms(15_000)
+        await cluster.restore_disks(copy)
+        await cluster.wait(lambda: cluster.leader.log.log_start_offset >= 27)
+        return await readable(cluster)
+
+    with ablations.apply(ablation) if ablation else nullcontext():
+        assert (play_tiered(script) == values(28)) == (ablation is None)
+
+
+@pytest.mark.parametrize("ablation", [None, "tiering-other-history-kept", "tiering-revision-before-objects"])
+def test_a_copy_without_a_manifest_keeps_a_single_later_upload(ablation):
+    async def script(cluster):
+        await cluster.create()
+        await write(cluster, values(4))
+        await delete_below(cluster, 4)
+        copy = await cluster.copy_disks()
+        await write(cluster, values(4, 4))
+        objects = set(cluster.objects())
+        await cluster.restore_disks(copy)
+        await write(cluster, values(6, 100))
+        if ablation is None:
+            await cluster.client.admin.delete_topic("t")
+            await cluster.world.sleep_ms(2_000)
+            assert set(cluster.objects()) == objects | set(cluster.objects("kept"))
+        return bool(objects) and objects <= set(cluster.objects())
+
+    with ablations.apply(ablation) if ablation else nullcontext():
+        assert play_tiered(script) == (ablation is None)
+
+
+def test_a_copy_finds_the_manifest_of_a_release_that_wrote_the_very_next_revision():
+    async def script(cluster):
+        await cluster.fill(10)
+        with ablations.apply("tiering-revision-before-objects"):
+            copy = await cluster.copy_disks()
+            await write(cluster, values(3, 10))
+        objects = set(cluster.objects())
+        await cluster.restore_disks(copy)
+        assert await readable(cluster) == values(10) and objects <= set(cluster.objects())
+
+    play_tiered(script)
+
+
+def test_no_error_suggests_deleting_records_that_a_newer_manifest_lists():
+    async def script(cluster):
+        await cluster.fill(10)
+        copy = await cluster.copy_disks()
+        await write(cluster, values(3, 10))
+        with cluster.outage("late"):  # writes fail, so the leader cannot recover yet
+            await cluster.restore_disks(copy)
+            error = await cluster.fetch_error(0)
+        assert "newer manifest" in error.hint and "delete" not in error.hint
+
+    play_tiered(script)
+
+
+def test_an_error_names_the_records_that_can_be_saved_before_a_deletion():
+    async def script(cluster):
+        await cluster.create({"local.retention.bytes": 8_000})
+        await write(cluster, values(19))
+        cluster.bucket.objects.clear()
+        error = await cluster.fetch_error(0)
+        assert f"copy the records from offset {cluster.leader.log.log_start_offset} on" in error.hint
+
+    play_tiered(script)
