@@ -30,6 +30,11 @@ def is_pydantic(form: object) -> bool:
     return inspect.isclass(form) and hasattr(form, "__pydantic_validator__")
 
 
+def plain_class(cls: type) -> type:
+    """A class without its type arguments. pydantic makes a subclass for each `Box[int]`."""
+    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
+
+
 def type_name(form: object) -> str:
     """A type or codec as an error message names it."""
     if get_origin(form) is None:

@@ -10,6 +10,7 @@ import msgspec
 import msgspec.inspect
 from typing_extensions import is_typeddict
 
+from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import alternatives, is_pydantic, type_name
 from logcluster.codecs.numbers import NULL, non_finite_in
 from logcluster.codecs.protocols import Codec
@@ -20,6 +21,7 @@ class MsgspecCodec:
 
     def __init__(self, form: Any) -> None:
         self._check = _instance_check(form)
+        self._shape = Shape(form)
         self._encode = msgspec.json.Encoder().encode
         self.decode: Callable[[bytes], Any] = msgspec.json.Decoder(form).decode
 
@@ -27,7 +29,11 @@ class MsgspecCodec:
         self._check(value)
         data = self._encode(value)
         check_finite(value, data)
-        self.decode(data)  # neither a dataclass nor the encoder checks fields, and readers would refuse the record
+        # Neither a dataclass nor the encoder checks fields, and readers would refuse the record.
+        read = self.decode(data)
+        # Equality suffices, because msgspec has no unions whose members are written alike.
+        if type(read) is not type(value) or read != value:
+            self._shape.check(value, read)
         return data
 
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from pydantic import TypeAdapter, ValidationError
 
+from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import type_name
 from logcluster.codecs.numbers import NULL, non_finite_in
 from logcluster.codecs.pydantic_schemas import MASK, masked_fields, reading_validator, secrets_in
@@ -39,6 +40,7 @@ class PydanticCodec:
                 f"`{name}` in {type_name(form)} is a secret, which pydantic would write as asterisks", hint=_SECRET_HINT
             )
         self._check = check
+        self._shape = Shape(form)
         self.decode: Callable[[bytes], Any] = reading_validator(self._adapter).validate_json
 
     def encode(self, value: Any, /) -> bytes:
@@ -61,6 +63,7 @@ class PydanticCodec:
             kept = non_finite_in(self._plain(read))  # a model may have its own form for them
             if len(kept) < len(sent):
                 raise next((number for number in sent if number not in kept), sent[0]).error()
+        self._shape.check(value, read)
         return data
 
     def _plain(self, value: Any) -> object:

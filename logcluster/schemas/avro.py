@@ -6,8 +6,9 @@ import json
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
+from logcluster.codecs.fidelity import Shape
 from logcluster.model.errors import InvalidConfig
-from logcluster.schemas.classes import from_plain, is_model, to_plain
+from logcluster.schemas.classes import from_plain, is_model, to_plain, union_members
 from logcluster.schemas.codec import Reader, TextSchemaCodec
 from logcluster.schemas.derivation import avro_schema_of
 from logcluster.schemas.descriptions import Reference, Schema
@@ -78,6 +79,8 @@ class Avro(TextSchemaCodec[Item]):
         super().__init__(subject=subject, auto_register=auto_register, registry=registry)
         self._class: type | None = definition if is_model(definition) else None
         self._has_class_and_text = schema is not None
+        self._builders = {} if self._class is None else union_members(definition)
+        self._shape = Shape(self._class)
         self._set_schema(definition, schema, references, avro_schema_of)
         try:
             self._build = None if self._class is None else from_plain(definition)
@@ -87,10 +90,12 @@ class Avro(TextSchemaCodec[Item]):
     def _use(self, parsed: ParsedAvro) -> None:
         from logcluster.schemas.avro_data import AvroData
         from logcluster.schemas.avro_defaults import with_defaults
+        from logcluster.schemas.avro_promotion import prefer_own_types
 
         self._parsed = parsed
-        self._data = AvroData(parsed)
+        self._data = AvroData(parsed, builders=self._builders)
         self._reader_schema = with_defaults(parsed, for_reading=True)
+        self._has_text_unions = prefer_own_types(self._reader_schema)
         self._reads_back = self._has_class_and_text or '"logicalType"' in json.dumps(parsed.expanded)
         """Whether a reader may get other values than those that were written."""
 
@@ -98,22 +103,27 @@ class Avro(TextSchemaCodec[Item]):
         if self._class is not None and not isinstance(value, self._class):
             raise TypeError(f"expected {self._class.__name__}, got {type(value).__name__}")
         plain = value if self._class is None else to_plain(value)
-        payload = self._data.write(plain, names_branches=self._class is None)
+        payload = self._data.write(plain, names_branches=self._class is None, source=self._class and value)
         # Avro's types are wider than logical types and annotations: any string passes as a UUID.
         try:
-            read = self._data.read(_ANY_PREFIX + payload) if self._reads_back else plain
+            read = self._data.read(_ANY_PREFIX + payload) if self._reads_back or self._builders else plain
             if self._build is not None:
-                self._build(read)
+                read = self._build(read)
                 if self._reads_back and not self._has_class_and_text:
                     self._build(plain)  # a number in place of a time would be read as a time
         except (ValueError, ArithmeticError) as error:
             raise ValueError(f"the value could not be read back: {error}") from None
+        if self._build is not None:
+            self._shape.check(value, read)
         return payload
 
     async def _reader(self, registry: SchemaRegistry, writer: Schema) -> Reader:
         from logcluster.schemas.avro_data import AvroData
 
         parsed: ParsedAvro = await load_schema(registry, writer)
-        read, build = (await on_thread(lambda: AvroData(parsed))).read, self._build
+        written = await on_thread(lambda: AvroData(parsed, builders=self._builders))
+        if self._has_text_unions:
+            await on_thread(written.keep_text_types)
+        read, build = written.read, self._build
         own = None if parsed.expanded == self._parsed.expanded else self._reader_schema
         return (lambda data: read(data, own)) if build is None else (lambda data: build(read(data, own)))

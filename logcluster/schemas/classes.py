@@ -5,12 +5,16 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import decimal
+import enum
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Any, Final, Literal, NamedTuple, get_type_hints
+from typing import Any, Final, Literal, NamedTuple, get_args, get_type_hints
 
 import msgspec
+
+from logcluster.codecs.forms import alternatives
 
 NO_DEFAULT: Final = object()
 _LOGICAL_TYPES: Final = (bytes, bytearray, datetime.datetime, datetime.date, datetime.time, uuid.UUID, decimal.Decimal)
@@ -62,6 +66,48 @@ def fields_of(cls: Any) -> list[Field]:
         Field(field.encode_name, field.type, _default(field.default, field.default_factory))
         for field in msgspec.structs.fields(cls)
     ]
+
+
+@lru_cache(maxsize=1024)
+def attribute_names(cls: Any) -> dict[str, str]:
+    """The attribute of each field, by the name that it is written with. Empty for a class without fields."""
+    if hasattr(cls, "__pydantic_fields__"):
+        return {field.serialization_alias or name: name for name, field in cls.__pydantic_fields__.items()}
+    if dataclasses.is_dataclass(cls):
+        return {field.name: field.name for field in dataclasses.fields(cls)}
+    return dict(zip(getattr(cls, "__struct_encode_fields__", ()), getattr(cls, "__struct_fields__", ()), strict=True))
+
+
+def union_members(cls: type) -> dict[str, Callable[[Any], Any]]:
+    """By name, a function for each class that pydantic would have to guess among the members of a union.
+
+    It builds an instance from a plain value. A value that does not fit is left for pydantic: releases up to 0.13.0
+    stored a class under the name of the first one with the same fields.
+    """
+    return {member.__name__: partial(_load_if_valid, member) for member in _union_members(cls, False, [])}
+
+
+def _union_members(form: Any, is_in_pydantic: bool, seen: list[object]) -> Iterator[type]:
+    members = [member for member, _ in alternatives(form) if member is not type(None)]
+    for member in members:
+        if is_in_pydantic and len(members) > 1 and (is_model(member) or isinstance(member, enum.EnumMeta)):
+            yield member
+        if (member, is_in_pydantic) in seen:
+            continue
+        seen.append((member, is_in_pydantic))
+        inner = get_args(member)
+        if is_model(member):
+            with suppress(NameError):
+                inner = tuple(field.annotation for field in fields_of(member))
+        for argument in inner:
+            yield from _union_members(argument, is_in_pydantic or is_pydantic(member), seen)
+
+
+def _load_if_valid(cls: Any, plain: Any) -> Any:
+    try:
+        return _pydantic_loader(cls)(plain)
+    except ValueError:
+        return plain
 
 
 def _default(value: Any, factory: Any) -> Any:

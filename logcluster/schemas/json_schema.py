@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar, overload
 import msgspec
 
 from logcluster.codecs import codec_for
+from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.json_codecs import check_finite
 from logcluster.model.abbreviation import abbreviated
 from logcluster.schemas.classes import is_model
@@ -90,7 +91,9 @@ class JsonSchema(TextSchemaCodec[Item]):
             check_finite(value, payload)
         else:
             payload = self._json.encode(value)
-        self._validated(payload)
+        read = self._validated(payload)
+        if self._json is None and read != value:
+            Shape().check(value, read)
         return payload
 
     def _validated(self, payload: bytes) -> Any:

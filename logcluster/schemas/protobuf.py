@@ -88,12 +88,13 @@ class Protobuf(RegistryCodec[Item]):
                 f"{registry!r} does not return Protobuf schemas as descriptors",
                 hint="use a registry that supports `format=serialized`",
             ) from None
-        parse, own_name = self._class.FromString, self._descriptor.name
+        parse, own_name = self._class.FromString, self._descriptor.full_name
+        own_name = own_name.removeprefix(f"{self._descriptor.file.package}.")
 
         def read(data: bytes) -> Item:
             indexes, position = read_message_indexes(data)
             # Protobuf would parse most other messages without an error. The package may change between versions.
-            if (name := message_path(file, indexes)[-1]) != own_name:
+            if (name := ".".join(message_path(file, indexes))) != own_name:
                 raise ValueError(f"the data is a message of type {name}, not {own_name}")
             return parse(data[position:])
 

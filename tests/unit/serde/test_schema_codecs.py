@@ -346,7 +346,7 @@ async def test_protobuf_registers_imports_and_checks_the_message(mock, registry)
     nested = await completed(bound(Protobuf(RefundLine, registry=registry)).encode, RefundLine(count=1))
     assert nested == prefix_of(2, [1, 0]) + b"\x08\1"
     reader = bound(Protobuf(OrderMessage, registry=registry))
-    for data, reason in ((nested, "type Line, not Order"), (prefix_of(2, [9]), "no message at")):
+    for data, reason in ((nested, "type Refund.Line, not Order"), (prefix_of(2, [9]), "no message at")):
         with pytest.raises(ValueError, match=reason):
             await completed(reader.decode, data)
 
