@@ -111,6 +111,7 @@ class QueueRecordState:
         traceback: of the failure that ended the record; empty while it is still retried.
         priority: from the record's header; 0 if the queue ignored priorities when it began to track the record.
         lease: set while the record is leased. `delivery_count` does not include that delivery.
+        owed_to: the targets that lack a routed record which others have stored; empty if that is unknown.
     """
 
     offset: int
@@ -130,6 +131,7 @@ class QueueRecordState:
     traceback: str = ""
     priority: int = 0
     lease: LeaseTerm | None = None
+    owed_to: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

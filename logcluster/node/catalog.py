@@ -9,9 +9,11 @@ from logcluster.broker.catalog.host import CatalogHost
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.peers import Peers
+from logcluster.broker.relay.consuming.roll_call import call_roll
 from logcluster.broker.requests.admin.forwarding import send
 from logcluster.broker.requests.admin.operation import AdminRequest, AdminResult
 from logcluster.core.catalog.records import CatalogCoordinator
+from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
@@ -36,6 +38,8 @@ class CatalogComponent(Component):
             turns=context.turns,
             on_fault=context.on_fault,
             may_be_fenced=context.lifecycle.may_be_fenced,
+            failure_grace_ms=context.config.queues.failure_grace_ms,
+            has_exited=self._has_exited,
             change_metadata=self._change_metadata,
         )
         self._runtime = context.components.require(CoordinatorStore).runtime(CatalogCoordinator(), CatalogRecordCodec())
@@ -70,6 +74,9 @@ class CatalogComponent(Component):
         await self._client.close()
         await self._host.close()
         await self._runtime.close()
+
+    async def _has_exited(self, broker: BrokerRegistration) -> bool:
+        return await call_roll(self._context.channels, broker, leader_id=self._context.node_id) == "exited"
 
     async def _change_metadata(self, request: AdminRequest) -> AdminResult:
         return await self._context.controller_client.call(

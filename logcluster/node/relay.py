@@ -36,6 +36,8 @@ class RelayComponent(Component):
             Environment(
                 broker_id=context.node_id,
                 incarnation_id=context.incarnation_id,
+                failure_grace_ms=context.config.queues.failure_grace_ms,
+                may_be_fenced=context.lifecycle.may_be_fenced,
                 catalog=catalog,
                 queues=queues.host,
                 states=queues.states,
@@ -63,7 +65,7 @@ class RelayComponent(Component):
         )
         self.relay = BrokerRelay(environment, self.consuming)
         catalog.watch(self.relay)
-        queues.host.route_with(self.relay.dead_letters.route_from_topic)
+        queues.host.route_with(self.relay.dead_letters)
 
     def add_services(self, server: RpcServer) -> None:
         servicer = LightQueueServicer(self.relay.light_queues)

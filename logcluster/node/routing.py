@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from logcluster.api.routing_service import RoutingServicer
+from logcluster.broker.coordinators.schedules.pending import count_pending
+from logcluster.broker.peers import Peers
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.routing_session import RoutingEnvironment
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.relay import RelayComponent
+from logcluster.node.schedules import Schedules
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import routing_pb2_grpc
 
@@ -23,12 +28,14 @@ class Routing(Component):
     def __init__(self, context: NodeContext) -> None:
         self._scope = TaskScope("routing", on_fault=context.on_fault)
         self._turns = context.turns
+        peers = Peers(context.channels, broker_id=context.node_id, clock=context.clock)
         environment = RoutingEnvironment(
             catalog=context.components.require(CatalogComponent).catalog,
             relay=context.components.require(RelayComponent).relay,
             access=context.access,
             quotas=context.quotas,
             storage=context.storage_quotas,
+            count_delayed=partial(count_pending, context.components.require(Schedules).host, peers),
             scope=self._scope,
             random_id=context.entropy.random_id,
         )

@@ -99,7 +99,7 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
             name: The queue.
             virtual_host: Its virtual host.
             if_unused: Raise `PreconditionFailed` if the queue has consumers.
-            if_empty: Raise `PreconditionFailed` if the queue has ready messages.
+            if_empty: Raise `PreconditionFailed` if the queue has any unfinished messages.
         """
         self._wait(self._target.delete_queue(name, virtual_host=virtual_host, if_unused=if_unused, if_empty=if_empty))
 

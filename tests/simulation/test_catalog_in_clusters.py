@@ -5,14 +5,14 @@ import asyncio
 import pytest
 from support.sim.relays import message
 
-from logcluster.broker.catalog import feed, topics
-from logcluster.broker.catalog.reaper import FENCED_GRACE_MS
+from logcluster.broker.catalog import feed, reaper, topics
 from logcluster.core.catalog.leases import FENCED_LEASE_MS, LEASE_MS
 from logcluster.core.controller import topics as controller_topics
 from logcluster.core.controller.requests import AlterGroupConfig
 from logcluster.core.metadata import named_queues
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.model import errors
+from logcluster.model.errors import QueueLocked
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner
 from logcluster.node.catalog import CatalogComponent
@@ -278,24 +278,39 @@ def test_light_queues_end_with_their_connection():
     play(script)
 
 
-def test_light_queues_end_with_their_broker():
+def test_light_queues_end_with_their_broker(monkeypatch):
+    monkeypatch.setattr(reaper, "FENCED_GRACE_MS", 10_000)
+
     async def script(world, admin, first, second, third):
-        for name in ("taken", "left"):
-            await third.declare(name, third.owner())
+        await third.declare("left", third.owner())
         third.machine.pause()
         third_id = third.context.node_id
         await world.wait(lambda: first.context.image().brokers[third_id].is_fenced, timeout_ms=8_000, what="fencing")
-        await second.declare("taken", second.owner())
+        with pytest.raises(QueueLocked):
+            await second.declare("left", second.owner())
+        await second.declare("other", second.owner())
         assert not third.catalog.is_current
         assert second.view.queue("/", "left") is not None
-        await world.sleep_ms(FENCED_GRACE_MS + 1_500)
+        await world.sleep_ms(11_500)
+        await second.declare("left", second.owner())
         third.machine.resume()
         await third.ready()
-        assert third.events[2:] == ["-taken", "+taken", "-left"]
+        assert third.events[1:] == ["+other", "-left", "+left"]
 
         second.machine.crash()
         second.machine.start()
-        await world.wait(lambda: first.view.definitions() == EMPTY, timeout_ms=FENCED_GRACE_MS - 1_000, what="removal")
+        await world.wait(lambda: first.view.definitions() == EMPTY, timeout_ms=9_000, what="removal")
+
+    play(script)
+
+
+def test_the_name_of_a_light_queue_is_free_once_its_broker_has_exited():
+    async def script(world, admin, first, second, third):
+        await third.declare("taken", third.owner())
+        third_id = third.context.node_id
+        third.machine.crash()
+        await world.wait(lambda: first.context.image().brokers[third_id].is_fenced, timeout_ms=8_000, what="fencing")
+        assert (await second.declare("taken", second.owner())).owner == second.owner()
 
     play(script)
 

@@ -32,3 +32,12 @@ def test_seeds_pass(seed: int) -> None:
 def test_a_message_that_a_full_disk_refuses_is_not_delivered() -> None:
     plan = draw_profile_plan("full-disks", random.Random("111/plan"), brokers=3, duration_ms=8_000)
     passes(RunOptions(seed=111, routing=True, plan=plan))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_long_pauses_lose_no_message_and_no_queue(seed: int) -> None:
+    plan = draw_profile_plan("long-pauses", random.Random(f"{seed}/plan"), brokers=3, duration_ms=25_000)
+    statistics = passes(RunOptions(seed=seed, routing=True, sqs=True, plan=plan, duration_ms=plan.duration_ms))
+    assert statistics["routing.stay.ok"]

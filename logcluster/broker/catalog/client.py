@@ -67,6 +67,14 @@ class CatalogClient:
     def exists(self) -> bool:
         return self._topic.exists
 
+    @property
+    def lapse_count(self) -> int:
+        return self.follower.lapse_count
+
+    @property
+    def is_recovering(self) -> bool:
+        return self.follower.is_recovering
+
     def watch(self, watcher: QueueWatcher) -> None:
         self._replica.watchers.append(watcher)
 
@@ -146,9 +154,9 @@ class CatalogClient:
         known = self._view.queue(queue.virtual_host, queue.name)
         return known if known is not None and known.id == stored.id else stored
 
-    async def delete_queue(self, queue: NamedQueue, owner: Owner | None) -> None:
+    async def delete_queue(self, queue: NamedQueue, owner: Owner | None, *, leader_epoch: int | None = None) -> None:
         await self.ready()
-        await self._change(Change(delete_queue=entries.queue_to_proto(queue)), owner)
+        await self._change(Change(delete_queue=entries.queue_to_proto(queue), queue_leader_epoch=leader_epoch), owner)
 
     async def change_cloud_queue(self, entry: CloudEntry, change: CloudChange) -> CloudEntry:
         await self.ready()

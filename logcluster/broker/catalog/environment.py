@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler
@@ -27,5 +28,9 @@ class CatalogEnvironment:
     on_fault: FaultHandler
     may_be_fenced: Callable[[], bool]
     """Whether the controller has fenced this broker, or may have done so without its knowledge."""
+    failure_grace_ms: int
+    """See `queues.failure_grace_ms`."""
+    has_exited: Callable[[BrokerRegistration], Awaitable[bool]]
+    """Whether a broker's address refuses connections."""
     change_metadata: Callable[[Any], Awaitable[Any]]
     """Sends an admin request to the controller on the cluster's behalf, and returns its result."""

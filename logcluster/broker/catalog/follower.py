@@ -22,6 +22,8 @@ POLL_WAIT_MS: Final = 2_000
 POLL_TIMEOUT_MS: Final = 4_000
 BACKOFF_MS_MIN: Final = 5
 BACKOFF_MS_MAX: Final = 250
+LAPSE_MS: Final = 5_000
+"""A stale view whose last lease is this old was out of contact. It counts as recovering for the same time."""
 _NEVER_MS: Final = -(1 << 62)
 
 Poll = Callable[[pb.FollowCatalogRequest, int], Awaitable[pb.FollowCatalogResponse]]
@@ -34,17 +36,20 @@ class CatalogFollower:
     Attributes:
         progressed: notified after each response that was applied.
         requests: interrupted when the coordinator changes.
+        lapse_count: see `Catalog.lapse_count`.
     """
 
     def __init__(self, environment: CatalogEnvironment, replica: CatalogReplica, poll: Poll) -> None:
         self.progressed = Signal()
         self.requests = Interrupter()
+        self.lapse_count = 0
         self._broker_id, self._metadata, self._clock = environment.broker_id, environment.metadata, environment.clock
         self._replica, self._poll, self._may_be_fenced = replica, poll, environment.may_be_fenced
         self._scope = TaskScope("catalog-follower", on_fault=environment.on_fault)
         self._leadership: tuple[int | None, int] | None = None
         self._leased_ms = _NEVER_MS
         self._revoked_ms = _NEVER_MS
+        self._recovered_ms = _NEVER_MS
         self._is_frozen = False
         """The catalog lost its coordinator while the view was current, so nothing can have changed since."""
         self._long_poll: asyncio.Task[pb.FollowCatalogResponse | LogClusterError] | None = None
@@ -61,6 +66,17 @@ class CatalogFollower:
             return True
         is_leased = (age_ms < LEASE_MS or self._is_frozen) and self._leased_ms > self._revoked_ms
         return is_leased and not self._may_be_fenced()
+
+    @property
+    def is_recovering(self) -> bool:
+        return self._clock.monotonic_ms() - self._recovered_ms < LAPSE_MS
+
+    def _renew(self, sent_ms: int) -> None:
+        now_ms = self._clock.monotonic_ms()
+        if _NEVER_MS < self._leased_ms <= now_ms - LAPSE_MS and not self.is_current:
+            self._recovered_ms = now_ms
+            self.lapse_count += 1
+        self._leased_ms = max(self._leased_ms, sent_ms)
 
     async def wait_until_current(self, timeout_ms: int) -> None:
         """Raises `CoordinatorNotAvailable` after the timeout."""
@@ -119,7 +135,7 @@ class CatalogFollower:
             backoff_ms = BACKOFF_MS_MIN
             await self._apply(response)
             if has_lease := response.grants_lease:
-                self._leased_ms = max(self._leased_ms, sent_ms)
+                self._renew(sent_ms)
             self.progressed.notify()
 
     async def _ask(self, wait_ms: int) -> pb.FollowCatalogResponse | LogClusterError:

@@ -19,7 +19,7 @@ from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.catalog.state import CatalogState
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
-from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator
+from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator, PreconditionFailed
 from logcluster.model.routing.entries import NamedQueue, Owner
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
@@ -50,6 +50,7 @@ class CatalogLeader:
         self, environment: CatalogEnvironment, runtime: CoordinatorRuntime, rules: CatalogRules, feed: Feed
     ) -> None:
         self.feed = feed
+        self._metadata = environment.metadata
         self._writer = Writer(environment, runtime, rules, feed)
         self._topics = QueueTopics(environment, self._writer)
         self._reaper = Reaper(environment, self._writer)
@@ -95,7 +96,8 @@ class CatalogLeader:
             case "cloud_queue":
                 cloud_queue = await self._change_cloud_queue(request.cloud_queue)
             case "delete_queue":
-                await self._delete_queue(entries.queue_from_proto(request.delete_queue), owner)
+                epoch = request.queue_leader_epoch if request.HasField("queue_leader_epoch") else None
+                await self._delete_queue(entries.queue_from_proto(request.delete_queue), owner, epoch)
             case "delete_virtual_host":
                 await self._delete_virtual_host(request.delete_virtual_host)
             case "release":
@@ -134,26 +136,36 @@ class CatalogLeader:
             if wanted.owner is not None and not self._is_live(wanted.owner):
                 raise CoordinatorNotAvailable(f"broker {wanted.owner.broker_id} is fenced or has restarted")
             current = rules.state.queue(wanted.virtual_host, wanted.name)
-            # A client of a failed broker can declare its exclusive queue again without waiting for the reaper.
-            if current is not None and (
-                self._reaper.has_lost_topic(current) or (current.owner is not None and not self._is_live(current.owner))
-            ):
+            if current is not None and (self._reaper.has_lost_topic(current) or current is abandoned):
                 rules.delete_queue(current, None)
                 return None
             return store(rules)
 
+        # A client of a failed broker can declare its exclusive queue again without waiting for the reaper.
+        abandoned = self._writer.state.queue(wanted.virtual_host, wanted.name)
+        if abandoned is None or abandoned.owner is None or not await self._reaper.has_ended(abandoned.owner):
+            abandoned = None
         while True:
             queue = await self._decide(wanted.topic, declare, lambda found: found is not None and is_pending(found))
             if queue is not None and not is_pending(queue):
                 return queue
 
-    async def _delete_queue(self, queue: NamedQueue, owner: Owner | None) -> None:
+    async def _delete_queue(self, queue: NamedQueue, owner: Owner | None, leader_epoch: int | None = None) -> None:
         def delete(rules: CatalogRules) -> bool:
+            if leader_epoch is not None:
+                self._check_leader(rules.state.queue(queue.virtual_host, queue.name), queue.id, leader_epoch)
             rules.delete_queue(queue, owner)
             return queue.topic in rules.state.removals
 
         while await self._decide(queue.topic, delete, bool):
             pass
+
+    def _check_leader(self, current: NamedQueue | None, queue_id: int, leader_epoch: int) -> None:
+        """A former leader does not know the consumers of its successor."""
+        if current is not None and current.id == queue_id and current.topic_id is not None:
+            partition = self._metadata.image.partition(current.topic_id, 0)
+            if partition is not None and partition.leader_epoch > leader_epoch:
+                raise PreconditionFailed(f"queue {current.name!r} has a newer leader", hint="")
 
     async def _delete_virtual_host(self, name: str) -> None:
         await self._writer.submit(lambda rules: rules.delete_virtual_host(name))

@@ -77,6 +77,14 @@ class Catalog(Protocol):
     def exists(self) -> bool:
         """Whether the cluster has a catalog, as far as this broker knows."""
 
+    @property
+    def lapse_count(self) -> int:
+        """How often this broker has regained a current view after being out of contact."""
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether that has just happened, so that it may be reading requests that their clients have given up."""
+
     def watch(self, watcher: QueueWatcher) -> None: ...
 
     def watch_cloud_queues(self, notify: Callable[[CloudEntry], None]) -> None:
@@ -97,8 +105,8 @@ class Catalog(Protocol):
     async def declare_queue(self, queue: NamedQueue, owner: Owner | None) -> NamedQueue:
         """Create a queue with its topic, or check that the existing one is equivalent. Return the stored entry."""
 
-    async def delete_queue(self, queue: NamedQueue, owner: Owner | None) -> None:
-        """Delete the queue with this ID, its bindings and its topic."""
+    async def delete_queue(self, queue: NamedQueue, owner: Owner | None, *, leader_epoch: int | None = None) -> None:
+        """Delete the queue with this ID, its bindings and its topic, unless it has a leader after `leader_epoch`."""
 
     async def change_cloud_queue(self, entry: CloudEntry, change: CloudChange) -> CloudEntry:
         """Change the queue with this entry's name and ID, and return the result; after a deletion, `entry` itself.

@@ -7,6 +7,7 @@ from typing import Final
 
 from logcluster.broker.catalog.environment import CatalogEnvironment
 from logcluster.broker.catalog.writer import Writer
+from logcluster.core.catalog.absences import Absences
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -14,8 +15,8 @@ from logcluster.model.routing.entries import NamedQueue, Owner
 from logcluster.runtime.loop_budget import in_turns
 from logcluster.runtime.wakeups import Signal
 
-FENCED_GRACE_MS: Final = 10_000
-"""A broker that is unfenced within this time keeps its light queues."""
+FENCED_GRACE_MS: Final = 60_000
+"""A broker that is unfenced within this time keeps its light queues. Their publishers wait for confirms meanwhile."""
 CHECK_INTERVAL_MS: Final = 1_000
 
 
@@ -25,7 +26,8 @@ class Reaper:
     def __init__(self, environment: CatalogEnvironment, writer: Writer) -> None:
         self._metadata, self._clock = environment.metadata, environment.clock
         self._writer, self._state = writer, writer.state
-        self._fenced_ms: dict[int, int] = {}
+        self._may_be_fenced, self._has_exited = environment.may_be_fenced, environment.has_exited
+        self._absences = Absences(min(FENCED_GRACE_MS, environment.failure_grace_ms))
         self._is_due = False
         self._woken = Signal()
 
@@ -63,17 +65,19 @@ class Reaper:
                 releases = [self._writer.submit(partial(CatalogRules.release, owner=owner)) for owner in gone]
                 for release in releases:
                     self._is_due = not await release or self._is_due
-                is_waiting = is_waiting or any(owner.broker_id in self._fenced_ms for owner in owners)
+                is_waiting = is_waiting or any(owner.broker_id in self._absences for owner in owners)
             await self._woken.until(lambda: self._is_due, CHECK_INTERVAL_MS if is_waiting else None)
 
     def _note_fencing(self) -> None:
-        now_ms = self._clock.monotonic_ms()
-        self._fenced_ms = {
-            broker_id: self._fenced_ms.get(broker_id, now_ms)
-            for broker_id, broker in self._metadata.image.brokers.items()
-            if broker.is_fenced
-        }
+        self._absences.follow(self._metadata.image.brokers, self._clock.monotonic_ms())
 
     def _is_gone(self, owner: Owner) -> bool:
         now_ms = self._clock.monotonic_ms()
-        return self.broker_of(owner) is None or now_ms - self._fenced_ms.get(owner.broker_id, now_ms) >= FENCED_GRACE_MS
+        if self._may_be_fenced():
+            self._absences.restart(now_ms)
+        return self.broker_of(owner) is None or self._absences.is_overdue(owner.broker_id, now_ms)
+
+    async def has_ended(self, owner: Owner) -> bool:
+        """Whether a connection counts as closed. The grace does not apply once its broker's process has exited."""
+        broker = self.broker_of(owner)
+        return broker is None or self._is_gone(owner) or (broker.is_fenced and await self._has_exited(broker))

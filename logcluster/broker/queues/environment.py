@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.queues.window import WindowMemory
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.queues.counts import CountBook
+from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.messages import DeadLetterReason, Message
 from logcluster.runtime.clock import Clock
@@ -21,8 +22,22 @@ from logcluster.runtime.scope import TaskScope
 if TYPE_CHECKING:
     from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 
-Router: TypeAlias = Callable[[TopicId, Sequence[tuple[Message, DeadLetterReason]]], Awaitable[None]]
-"""Stores the ended records of a topic's queue elsewhere. After a `LogClusterError` it is called with them again."""
+Letters: TypeAlias = Sequence[tuple[Message, DeadLetterReason]]
+Receipts: TypeAlias = Callable[[], Awaitable[Sequence[LogClusterError | None]]]
+"""Waits for a target's response to each message: None, or the reason to send it again."""
+
+
+class Router(Protocol):
+    """Stores the ended records of a topic's queue in other queues. Every method may raise `LogClusterError`."""
+
+    async def address(self, topic_id: TopicId, letters: Letters) -> Sequence[tuple[Message, Sequence[str]]]:
+        """Return each message as a dead letter, with the names of its targets."""
+
+    async def remake(self, topic_id: TopicId, letters: Letters) -> Sequence[Message]:
+        """Return the dead letters of messages that were addressed earlier."""
+
+    async def forward(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
+        """Start publishing dead letters to one target. Return None if it no longer exists."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -39,6 +54,7 @@ class Environment:
         may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
         router: takes the records whose action is `route`.
         on_open: called with each queue that begins to load.
+        on_worker_left: called with the group of a client's session that has ended, and whether the client was lost.
     """
 
     states: QueueStates
@@ -53,5 +69,6 @@ class Environment:
     may_be_fenced: Callable[[], bool] = lambda: False
     router: Router | None = None
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
+    on_worker_left: Callable[[str, bool], None] = lambda *_: None
     memory: WindowMemory = field(default_factory=WindowMemory)
     counts: CountBook = field(default_factory=CountBook)

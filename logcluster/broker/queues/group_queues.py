@@ -331,6 +331,8 @@ class GroupQueues:
             )
         for queue in list(self.queues.values()):
             queue.on_session_end(session.session_id)
+        if not session.caller.is_node:
+            self._environment.on_worker_left(self.group, session.is_lost)
         self.use()
 
     # -- records -------------------------------------------------------------------------------------------------

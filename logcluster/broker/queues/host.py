@@ -322,6 +322,10 @@ class LocalQueues:
         """
         return await waiting.count(self.open(group, item), self._environment, timeout_ms=timeout_ms)
 
+    async def letter_count(self, group: str, item: NamesPartition) -> int:
+        """Count the records that wait to be dead-lettered, or may do so. Raises as `counts`. Cancellation: atomic."""
+        return await waiting.count_letters(self.open(group, item), self._environment, timeout_ms=STATE_TIMEOUT_MS)
+
     async def purge(self, group: str, item: NamesPartition, *, timeout_ms: int = STATE_TIMEOUT_MS) -> int:
         """Finish the records that `counts` calls ready, and return their number when that is stored.
 

@@ -571,7 +571,9 @@ class QueuePartitionDriver:
             self._writer.changed()
         if self._copier is not None:
             self._copier.start_if_needed(self._environment.scope)
-        if core.ended.routing_count and (self._routing is None or not self._routing.is_running):
+        if self._routing is not None and self._routing.is_running:
+            self._routing.wake()
+        elif core.ended.routing_count:
             self._routing = RoutingTask(
                 core.ended,
                 self.reader,

@@ -2,9 +2,8 @@
 
 The leader of a partition expires such records in every group's queue, and waits until they are copied. Followers wait
 for the leader's log start offset, which they receive with the records. After an hour without completion, the records
-are deleted anyway, so that dead letters that cannot be written do not fill the disk. That hour starts again
-while a queue waits for the object store, whose records take no disk space. For abandoned queues, see
-`core.queues.idleness`.
+are deleted anyway. That hour starts again while a queue owes dead letters, its state is unavailable, or it waits for
+the object store. A disk that is low on space ends every wait. For abandoned queues, see `core.queues.idleness`.
 """
 
 from __future__ import annotations
@@ -15,6 +14,7 @@ from typing import Final
 
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.queues.reading import STORE_ERRORS
 from logcluster.broker.queues.stalls import read_failure
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.replication.leadership import Leadership
@@ -104,6 +104,7 @@ class RetentionGuard:
                 async with self._gate:
                     is_free = await self._is_free(partition, hold)
             except LogClusterError:
+                hold.began_ms = self._clock.monotonic_ms()  # nobody knows what the queues owe
                 is_free = False  # the next try may reach who knows, or another leader
             if is_free:
                 hold.is_released = True
@@ -131,11 +132,12 @@ class RetentionGuard:
         queue = await self._queues.existing(group, leadership, timeout_ms=TIMEOUT_MS)
         if queue is None:
             return True
-        await queue.require_core(timeout_ms=TIMEOUT_MS)
+        core = await queue.require_core(timeout_ms=TIMEOUT_MS)
         self._queues.group(group)  # stays awake
         failures = read_failure(queue), queue.dead_letter_failure
         is_store_down = any(isinstance(failure, RemoteStorageUnavailable) for failure in failures)
-        if is_store_down and hold.end_offset <= leadership.replica.log.log_start_offset:
+        owes_letters = core.describe().archiving_count and not any(isinstance(one, STORE_ERRORS) for one in failures)
+        if owes_letters or (is_store_down and hold.end_offset <= leadership.replica.log.log_start_offset):
             hold.began_ms = self._clock.monotonic_ms()
         return expire_below(queue, hold.end_offset, self._clock.now_ms())
 

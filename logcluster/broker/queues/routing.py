@@ -1,18 +1,19 @@
-"""Hands the ended records of one queue to the router, in order and at least once.
+"""Hands the ended records of one queue to the router, at least once and in order for each target.
 
-The end of a record is stored before it is routed, and the record is finished afterwards. The next leader therefore
-routes again whatever was on its way, marked as a repeat. The queue's other records continue to be delivered while the
-router fails.
+The end of a record is stored before it is routed, and the record is finished when all its targets have stored it. The
+next leader therefore routes again whatever was on its way, marked as a repeat. Each target is retried on its own, and
+the queue's other records continue to be delivered meanwhile.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from itertools import takewhile
 from typing import Final
 
-from logcluster.broker.queues.environment import Environment
+from logcluster.broker.queues.environment import Environment, Letters, Receipts, Router
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.ended_records import EndedRecords
@@ -22,6 +23,7 @@ from logcluster.model.queues import EndReason, QueuePartitionKey
 from logcluster.model.routing.messages import DeadLetterReason, Message, as_repeat
 from logcluster.record.batch import decode_records
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.wakeups import Signal
 
 log = get_logger("queues")
 
@@ -29,6 +31,8 @@ LETTERS_MAX: Final = 500
 READ_SIZE_BYTES_MAX: Final = 4 * MIB
 PAUSE_MS_MIN: Final = 100
 PAUSE_MS_MAX: Final = 5_000
+PATIENCE_MS: Final = 250
+"""How long the next letters wait for a target. After that they go ahead, and it catches up from the log."""
 SLOW_MS: Final = 10_000
 """A call of the router that takes this long is reported as a stall."""
 REASONS: Final[Mapping[EndReason, DeadLetterReason]] = {
@@ -37,6 +41,19 @@ REASONS: Final[Mapping[EndReason, DeadLetterReason]] = {
     "expired": "expired",
     "overflow": "maxlen",
 }
+
+
+@dataclass(slots=True)
+class _Lane:
+    """The attempts to serve one target. It exists while a batch is in flight, and after a failure."""
+
+    sent_ms: int | None = None
+    is_awaited: bool = False
+    """The batch in flight has the newest letters."""
+    failure: LogClusterError | None = None
+    retry_ms: int = 0
+    pause_ms: int = PAUSE_MS_MIN
+    count_max: int = LETTERS_MAX
 
 
 class RoutingTask:
@@ -70,42 +87,57 @@ class RoutingTask:
         self._keep = keep
         self._on_change = on_change
         self._failure: LogClusterError | None = None
+        self._reported: LogClusterError | None = None
         self._called_ms: int | None = None
+        self._lanes: dict[str, _Lane] = {}
+        self._woken = Signal()
         environment.scope.spawn(self._run(), name=f"route-{queue.partition}")
 
     @property
     def problem(self) -> LogClusterError | None:
-        """Why records cannot be routed at present."""
-        if self._failure is not None or self._called_ms is None:
-            return self._failure
-        if self._environment.clock.monotonic_ms() - self._called_ms < SLOW_MS:
+        """Why some or all records cannot be routed at present."""
+        if not self.is_running:
             return None
+        times_ms = [self._called_ms, *(lane.sent_ms for lane in self._lanes.values())]
+        slow_ms = self._environment.clock.monotonic_ms() - SLOW_MS
+        if self._reported is not None or not any(time_ms is not None and time_ms <= slow_ms for time_ms in times_ms):
+            return self._reported
         return RequestTimedOut(f"the queues of the dead-letter exchange have not responded for {SLOW_MS // 1000} s")
+
+    def wake(self) -> None:
+        """Records may have ended."""
+        self._woken.notify()
 
     def end(self) -> None:
         """The queue is over; the next leader continues."""
         self.is_running = False
+        self.wake()
 
     async def _run(self) -> None:
         pause_ms = PAUSE_MS_MIN
         try:
             while self.is_running and self._ended.routing_count:
                 try:
-                    await self._route_next()
+                    await self._step()
                 except LogClusterError as error:
-                    self._note(error)
+                    self._failure, self._called_ms = error, None
+                    self._note()
                     await self._environment.clock.sleep_ms(pause_ms)
                     pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
                 else:
-                    self._note(None)
-                    pause_ms = PAUSE_MS_MIN
+                    self._failure, pause_ms = None, PAUSE_MS_MIN
+                    self._note()
         finally:
-            self.is_running, self._failure = False, None
+            self.is_running, self._failure, self._reported = False, None, None
+            self._lanes.clear()
             # The traceback of a failure can keep this object alive in a reference cycle.
             del self._ended, self._keep, self._on_change
 
-    def _note(self, error: LogClusterError | None) -> None:
-        before, self._failure = self._failure, error
+    def _note(self) -> None:
+        lanes = self._ended.routes.lanes
+        self._lanes = {name: lane for name, lane in self._lanes.items() if name in lanes or lane.sent_ms is not None}
+        error = self._failure or next((lane.failure for lane in self._lanes.values() if lane.failure), None)
+        before, self._reported = self._reported, error
         group, partition = self._queue.group, self._partition
         if not self.is_running:
             return
@@ -114,29 +146,111 @@ class RoutingTask:
         elif error is None and before is not None:
             log.info("dead_letters_go_on", group=group, partition=partition)
 
+    async def _step(self) -> None:
+        """Send one batch to each target that is behind, and then the next new letters; or wait until that is due."""
+        routes, now_ms = self._ended.routes, self._environment.clock.monotonic_ms()
+        idle = {name: lane for name in routes.lanes if (lane := self._lanes.get(name, _Lane())).sent_ms is None}
+        times_ms = [lane.retry_ms for lane in idle.values()]
+        if routes.may_address:
+            sent = [lane.sent_ms for lane in self._lanes.values() if lane.is_awaited and lane.sent_ms is not None]
+            times_ms.append(max(sent) + PATIENCE_MS if sent else 0)
+        is_new_due = routes.may_address and times_ms[-1] <= now_ms
+        if not times_ms or min(times_ms) > now_ms:
+            await self._woken.wait(min(times_ms) - now_ms if times_ms else None)
+            return
+        self._called_ms = now_ms
+        for target, lane in idle.items():
+            if lane.retry_ms <= now_ms and self.is_running:
+                await self._catch_up(target, lane.count_max)
+        if is_new_due and self.is_running:
+            await self._route_next()
+        self._called_ms = None
+
+    @property
+    def _router(self) -> Router:
+        if self._environment.router is None:
+            raise InvalidConfig(
+                "the action route requires an AMQP queue with a dead-letter exchange",
+                hint="set queue.end.action and queue.expired.action to dead-letter or drop",
+            )
+        return self._environment.router
+
     async def _route_next(self) -> None:
+        """Address the next records, and send them to the targets that are not behind."""
         reasons = self._ended.to_route(LETTERS_MAX)
         await self._keep()
-        offsets, messages = await self._read(list(reasons))
-        for offset in self._ended.maybe_routed.intersection(messages):
-            messages[offset] = as_repeat(messages[offset])
-        letters = [(messages[offset], REASONS[reasons[offset]]) for offset in offsets if offset in messages]
-        if letters and self.is_running:
-            try:
-                await self._call(letters)
-            except LogClusterError as error:
-                if not error.definite:
-                    self._ended.maybe_routed.update(offsets)
-                raise
+        offsets, letters = await self._letters(reasons)
+        addressed = await self._router.address(self._queue.topic_id, letters) if letters else ()
         if not self.is_running:
             return
+        routes = self._ended.routes
+        batches: dict[str, dict[int, Message]] = {}
+        for offset, (message, targets) in zip(offsets, addressed, strict=True):
+            for target in targets if offset in routes.unaddressed else ():
+                if target not in routes.lanes and target not in self._lanes:
+                    batches.setdefault(target, {})[offset] = message
+        self._ended.address((offset, targets) for offset, (_, targets) in zip(offsets, addressed, strict=True))
+        self._on_change()
+        for target, batch in batches.items():
+            await self._send(target, list(batch), list(batch.values()), is_awaited=True)
+
+    async def _catch_up(self, target: str, count_max: int) -> None:
+        offsets, letters = await self._letters(self._ended.to_route(count_max, target))
+        if letters:
+            await self._send(target, offsets, await self._router.remake(self._queue.topic_id, letters))
+
+    async def _send(
+        self, target: str, offsets: Sequence[int], messages: Sequence[Message], *, is_awaited: bool = False
+    ) -> None:
+        receipts = await self._router.forward(self._queue.topic_id, target, messages) if self.is_running else None
+        if not self.is_running:
+            return
+        if receipts is None:
+            self._ended.settle_copies(target, offsets, is_stored=False)
+            self._lanes.pop(target, None)
+            self._on_change()
+            return
+        lane = self._lanes.setdefault(target, _Lane())
+        lane.sent_ms, lane.is_awaited = self._environment.clock.monotonic_ms(), is_awaited
+        self._environment.scope.spawn(self._settle(target, lane, offsets, receipts), name="route-receipts")
+
+    async def _settle(self, target: str, lane: _Lane, offsets: Sequence[int], receipts: Receipts) -> None:
+        errors = dict(zip(offsets, await receipts(), strict=True))
+        if not self.is_running:
+            return
+        stored = [offset for offset, error in errors.items() if error is None]
+        doubtful = [offset for offset, error in errors.items() if error is not None and not error.definite]
+        self._ended.maybe_routed.update(filter(self._ended.routes.__contains__, doubtful))
+        self._ended.settle_copies(target, stored)
+        lane.sent_ms, lane.failure = None, next(filter(None, errors.values()), None)
+        if lane.failure is None:
+            del self._lanes[target]
+        else:
+            # A target that takes nothing is probed with one letter, which also bounds the duplicates of a timeout.
+            lane.count_max = min(2 * len(stored) + 1, LETTERS_MAX)
+            lane.pause_ms = PAUSE_MS_MIN if stored else lane.pause_ms
+            lane.retry_ms = self._environment.clock.monotonic_ms() + lane.pause_ms
+            lane.pause_ms = min(2 * lane.pause_ms, PAUSE_MS_MAX)
+        self._on_change()
+        self.wake()
+
+    async def _letters(self, reasons: Mapping[int, EndReason]) -> tuple[list[int], Letters]:
+        """Read as many of these records as fit into a batch. Those that have been deleted are finished."""
+        if not reasons:
+            return [], []
+        offsets, messages = await self._read(list(reasons))
+        if not self.is_running:
+            return [], []
         if lost := [offset for offset in offsets if offset not in messages]:
             group, partition = self._queue.group, self._partition
             log.warning("dead_letters_lost", group=group, partition=partition, records=len(lost), first_offset=lost[0])
             for offset in lost:
                 self._ended.decide(offset, "drop")
-        self._ended.finish_routing(offsets)
-        self._on_change()
+            self._on_change()
+        for offset in self._ended.maybe_routed.intersection(messages):
+            messages[offset] = as_repeat(messages[offset])
+        offsets = [offset for offset in offsets if offset in messages]
+        return offsets, [(messages[offset], REASONS[reasons[offset]]) for offset in offsets]
 
     async def _read(self, offsets: list[int]) -> tuple[list[int], dict[int, Message]]:
         """Read the first of these records, and as many following ones as fit. Deleted ones have no message."""
@@ -146,19 +260,6 @@ class RoutingTask:
             return await self._read(offsets[:1])
         messages = await self._environment.disk.run(partial(_decode, portions))
         return list(takewhile(seen.__contains__, offsets)), messages
-
-    async def _call(self, letters: Sequence[tuple[Message, DeadLetterReason]]) -> None:
-        router = self._environment.router
-        if router is None:
-            raise InvalidConfig(
-                "the action route requires an AMQP queue with a dead-letter exchange",
-                hint="set queue.end.action and queue.expired.action to dead-letter or drop",
-            )
-        self._called_ms = self._environment.clock.monotonic_ms()
-        try:
-            await router(self._queue.topic_id, letters)
-        finally:
-            self._called_ms = None
 
 
 def _decode(portions: Sequence[Portion]) -> dict[int, Message]:

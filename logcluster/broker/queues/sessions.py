@@ -97,9 +97,10 @@ class QueueSession:
         held: its claims in partitions that this broker does not lead yet.
         served_ms: when it last received records; negative if it never has.
         least: the number of available records that it receives regardless of its share.
+        is_lost: it has ended because its worker did not come back.
     """
 
-    __slots__ = ("caller", "connection", "grace", "held", "least", "served_ms", "session_id", "topics")
+    __slots__ = ("caller", "connection", "grace", "held", "is_lost", "least", "served_ms", "session_id", "topics")
 
     def __init__(self, session_id: str, caller: Caller, topics: tuple[str, ...]) -> None:
         self.session_id = session_id
@@ -110,6 +111,7 @@ class QueueSession:
         self.held: dict[TopicIdPartition, Sequence[HeldRange]] = {}
         self.served_ms = -DEADLINE_MS_MAX
         self.least = 1
+        self.is_lost = False
 
 
 class GroupSessions:
@@ -201,6 +203,7 @@ class GroupSessions:
 
     def _on_lost(self, session: QueueSession) -> None:
         probe("queue.session.lost")
+        session.is_lost = True
         self.end(session)
 
     def end(self, session: QueueSession) -> None:

@@ -27,6 +27,14 @@ async def count(queue: QueuePartitionDriver, environment: Environment, *, timeou
     return counts._replace(ready=max(core.waiting.read_count, counts.ready - gap_count))
 
 
+async def count_letters(queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int) -> int:
+    """See `LocalQueues.letter_count`."""
+    ready_count = (await count(queue, environment, timeout_ms=timeout_ms)).ready
+    core = await queue.require_core(timeout_ms=timeout_ms)
+    # Until the head of the queue has been read, any of the ready records may have expired.
+    return core.describe().archiving_count + (0 if core.waiting.read_count else ready_count)
+
+
 async def purge(
     queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int, includes_leased: bool = False
 ) -> int:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from logcluster.broker.catalog.ports import Catalog
+from logcluster.broker.queues.environment import Letters, Receipts
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.relay.light_queue import BROKER_BYTES_MAX, memory_of
 from logcluster.model.errors import (
@@ -38,12 +38,7 @@ LETTER_COST: Final = 100
 COPY_COST: Final = 10
 """Both are in the unit of `LoopBudget`. `_cost` adds the work that depends on a letter's size."""
 BACKLOG_BYTES_MAX: Final = BROKER_BYTES_MAX
-REMEMBERED_COPIES_MAX: Final = 100_000
-REMEMBERED_MS_MAX: Final = 60_000
-"""A later call is not a retry, even if its messages are equal."""
 LOG_INTERVAL_MS: Final = 60_000
-
-Letters: TypeAlias = Sequence[tuple[Message, DeadLetterReason]]
 
 
 class Letter(Protocol):
@@ -66,15 +61,8 @@ MakeLetter: TypeAlias = Callable[[Message, NamedQueue, DeadLetterReason, int], L
 """Takes a message, its queue, the reason and the wall-clock time. Raises `ValueError` for a malformed message."""
 
 
-class _Stored(NamedTuple):
-    """The copies that failed calls have stored, counted by target and digest, so that equal messages are not merged."""
-
-    copies: Counter[tuple[int, bytes]]
-    failed_ms: int
-
-
 class DeadLetterRouter:
-    """Implements `DeadLetters`, and routes the letters of queues that cannot keep them.
+    """Implements `Router`, and routes the letters of queues that cannot keep them.
 
     Attributes:
         dropped_counts: the letters or copies that were discarded, by cause.
@@ -99,46 +87,52 @@ class DeadLetterRouter:
         self._backlog: deque[tuple[NamedQueue, Message, DeadLetterReason]] = deque()
         self._backlog_bytes = 0
         self._is_draining = False
-        self._failed: dict[int, _Stored] = {}
-        """The sources whose last call failed, oldest first."""
-        self._remembered_count = 0
         self._log_limit = KeyedLogRateLimit(clock, LOG_INTERVAL_MS, per_interval_max=20)
         self.dropped_counts: Counter[str] = Counter()
 
-    async def route_from_topic(self, topic_id: TopicId, letters: Letters) -> None:
-        """Route the letters of a durable queue; see `route`."""
+    async def address(self, topic_id: TopicId, letters: Letters) -> list[tuple[Message, list[str]]]:
+        """See `Router.address`."""
+        queue, addressed = await self._source(topic_id), []
+        for message, reason in letters:
+            await self._turns.begin(_cost(message))
+            letter, targets = self._address(queue, message, reason)
+            self._turns.spend(len(targets))
+            addressed.append((letter, [target.name for target in targets]))
+        return addressed
+
+    async def remake(self, topic_id: TopicId, letters: Letters) -> list[Message]:
+        """See `Router.remake`."""
+        queue, messages = await self._source(topic_id), []
+        for message, reason in letters:
+            await self._turns.begin(_cost(message))
+            letter = self._make_letter(_unmarked(message), queue, reason, self._clock.now_ms())
+            messages.append(_marked_like(message, letter))
+        return messages
+
+    async def forward(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
+        """See `Router.forward`."""
+        queue, confirmations = await self._source(topic_id), []
+        found = self._catalog.view.queue(queue.virtual_host, target)
+        if found is None:
+            return None
+        for message in messages:
+            await self._turns.begin(COPY_COST)
+            confirmations.append(self._publish(found, message))
+        return partial(self._receipts, queue, found, confirmations)
+
+    async def _receipts(
+        self, queue: NamedQueue, target: NamedQueue, confirmations: Sequence[Confirmation]
+    ) -> list[LogClusterError | None]:
+        await asyncio.wait(dict.fromkeys(confirmations))
+        return [self._obstacle(queue, target, confirmation) for confirmation in confirmations]
+
+    async def _source(self, topic_id: TopicId) -> NamedQueue:
         await self._catalog.ready()
         queue = self._catalog.view.queue_of_topic(topic_id)
         if queue is None:
             # The queue is being created or deleted, or its catalog has not been restored yet.
             raise NotReady("the topic does not belong to a queue of the catalog, so its dead letters have no exchange")
-        await self.route(queue, letters)
-
-    async def route(self, queue: NamedQueue, letters: Letters) -> None:
-        """See `DeadLetters.route`. A retry, which must not overlap the call, publishes only the copies that failed."""
-        stored = self._recall(queue)
-        unclaimed = stored.copy()
-        copies: list[tuple[bytes, NamedQueue, Confirmation]] = []
-        for message, reason in letters:
-            await self._turns.begin(_cost(message))
-            letter, targets = self._address(queue, message, reason)
-            digest = _digest(_unmarked(message))
-            for target in targets:
-                if unclaimed[target.id, digest]:
-                    unclaimed[target.id, digest] -= 1
-                else:
-                    await self._turns.begin(COPY_COST)
-                    copies.append((digest, target, self._publish(target, letter)))
-        first_error = None
-        for digest, target, confirmation in copies:
-            await asyncio.shield(confirmation)
-            error = self._obstacle(queue, target, confirmation)
-            if error is None:
-                stored[target.id, digest] += 1
-            first_error = first_error or error
-        if first_error is not None:
-            self._remember(queue, stored)
-            raise first_error.with_traceback(None)
+        return queue
 
     def send(self, queue: NamedQueue, letters: Letters) -> None:
         """Route letters in the background, in order. A copy that its target refuses is lost."""
@@ -206,26 +200,7 @@ class DeadLetterRouter:
             self._drop(queue, "no_route")
         elif len(targets) < len(routed):
             self._drop(queue, "cycle")
-        return as_repeat(letter.message) if REPEAT in message.headers else letter.message, targets
-
-    def _remember(self, queue: NamedQueue, copies: Counter[tuple[int, bytes]]) -> None:
-        self._forget(queue.id)
-        self._failed[queue.id] = _Stored(copies, self._clock.monotonic_ms())
-        self._remembered_count += len(copies) + 1
-        while self._remembered_count > REMEMBERED_COPIES_MAX and len(self._failed) > 1:
-            self._forget(next(iter(self._failed)))
-
-    def _recall(self, queue: NamedQueue) -> Counter[tuple[int, bytes]]:
-        stored = self._forget(queue.id)
-        if stored is None or self._clock.monotonic_ms() - stored.failed_ms > REMEMBERED_MS_MAX:
-            return Counter()
-        return stored.copies
-
-    def _forget(self, queue_id: int) -> _Stored | None:
-        stored = self._failed.pop(queue_id, None)
-        if stored is not None:
-            self._remembered_count -= len(stored.copies) + 1
-        return stored
+        return _marked_like(message, letter), targets
 
     def _drop(self, queue: NamedQueue, cause: str) -> None:
         self.dropped_counts[cause] += 1
@@ -249,7 +224,5 @@ def _unmarked(message: Message) -> Message:
     return message._replace(headers=[header for header in message.headers if header != REPEAT])
 
 
-def _digest(message: Message) -> bytes:
-    digest = hashlib.sha256(repr((message.key, len(message.value), list(message.headers))).encode())
-    digest.update(message.value)
-    return digest.digest()
+def _marked_like(message: Message, letter: Letter) -> Message:
+    return as_repeat(letter.message) if REPEAT in message.headers else letter.message

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 
+from logcluster.broker.relay.consuming.lifetimes import LATE_MS
 from logcluster.broker.relay.ports import ConsumerOptions, Outcome, Receiver
 from logcluster.core.relay.light_queue import LightQueue, Memory
 from logcluster.core.replication.producer_state import ProducerStates
@@ -194,7 +195,14 @@ class LightQueues:
             hosted.unused_timer = None
         expires_ms = hosted.queue.options.expires_ms
         if expires_ms is not None and not hosted.state.consumers:
-            hosted.unused_timer = asyncio.get_running_loop().call_later(expires_ms / 1000, self._end, hosted)
+            due_ms, loop = self.clock.monotonic_ms() + expires_ms, asyncio.get_running_loop()
+            hosted.unused_timer = loop.call_later(expires_ms / 1000, self._on_unused, hosted, due_ms)
+
+    def _on_unused(self, hosted: _Hosted, due_ms: int) -> None:
+        if self.clock.monotonic_ms() - due_ms < LATE_MS:
+            self._end(hosted)
+        else:  # this broker was paused, so the owner could not use the queue
+            self.note_use(hosted)
 
     def on_consumer_left(self, hosted: _Hosted) -> None:
         """Apply the queue's rules of lifetime."""

@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple, Protocol, TypeAlias
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
-from logcluster.model.routing.messages import DeadLetterReason, Delivered, Message
+from logcluster.model.routing.messages import Delivered, Message
 
 BODY_SIZE_BYTES_MAX: Final = BATCH_SIZE_BYTES_MAX - 192 * KIB
 """The largest body that a listener should accept. The rest of a batch is for properties and dead-letter history."""
@@ -76,6 +76,15 @@ class ConsumerOptions(NamedTuple):
     """Consumers with a lower priority receive messages only while no consumer with a higher one has credit."""
 
 
+class Ties(NamedTuple):
+    """What depends on a queue, apart from the messages and consumers that are counted."""
+
+    letter_count: int = 0
+    """The messages that wait to be dead-lettered."""
+    may_have_consumers: bool = False
+    """A broker that does not respond may have consumers."""
+
+
 class Consuming(Protocol):
     """The reading side of queues.
 
@@ -91,6 +100,9 @@ class Consuming(Protocol):
 
     async def count(self, queue: NamedQueue, *, is_use: bool = False) -> QueueCounts:
         """Count messages and consumers. `is_use` restarts the queue's `expires_ms`."""
+
+    async def ties(self, queue: NamedQueue, *, checks_brokers: bool) -> Ties:
+        """Give dead letters a moment to leave a queue that is about to be deleted, and return what depends on it."""
 
     async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
         """Wait until `count` includes every message that is confirmed now. Raises PreconditionFailed after a while."""
@@ -121,13 +133,6 @@ class Publishing(Protocol):
 
     async def room(self, queue: NamedQueue) -> None:
         """Wait until the queue is not congested. Pending messages are stored or fail within 30 seconds."""
-
-
-class DeadLetters(Protocol):
-    """Publishes messages that a queue has ended to its dead-letter exchange."""
-
-    async def route(self, queue: NamedQueue, letters: Sequence[tuple[Message, DeadLetterReason]]) -> None:
-        """Return when every target has stored its copy. After an error, the caller keeps the messages and retries."""
 
 
 class Relay(Consuming, Publishing, Protocol):

@@ -34,6 +34,8 @@ class QueueEntries(Protocol):
 
     async def enable_priorities(self, queue: CloudQueue) -> None: ...
 
+    def check_timely(self) -> None: ...
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CloudMessageRequests:
@@ -155,6 +157,7 @@ class CloudMessageRequests:
     async def purge(self, caller: Caller, queue: CloudQueue) -> None:
         self.access.check(caller, Operation.ALTER_GROUP, queue.topic)
         self.access.check(caller, Operation.READ_TOPIC, queue.topic)
+        self.entries.check_timely()
         with audited(caller, "purge_cloud_queue", queue.name):
             await _unless_deleted(queue, self.leases.purge(_leased(queue), 0))
 

@@ -19,7 +19,14 @@ from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, Del
 from logcluster.core.cloud.moves import handle_of, source_of
 from logcluster.model.caller import Caller
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes, CloudQueue, MoveTask, Redrive
-from logcluster.model.errors import InvalidRequest, LogClusterError, PreconditionFailed, QueueNotFound, UnknownTopicId
+from logcluster.model.errors import (
+    CoordinatorNotAvailable,
+    InvalidRequest,
+    LogClusterError,
+    PreconditionFailed,
+    QueueNotFound,
+    UnknownTopicId,
+)
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.clock import Clock
 
@@ -64,6 +71,11 @@ class CloudQueueRequests:
         if (entry := self._view.cloud_entries.get(name)) is None:
             raise cloud_rules.not_found(name)
         return entry
+
+    def check_timely(self) -> None:
+        """Refuse a removal that may have waited out a pause of this broker. A client that still waits retries it."""
+        if self._catalog.is_recovering:
+            raise CoordinatorNotAvailable("nothing was removed, because the broker has just been out of contact")
 
     async def queues(self, caller: Caller, prefix: str = "") -> list[CloudQueue]:
         self._access.check(caller, Operation.CONNECT)
@@ -140,6 +152,7 @@ class CloudQueueRequests:
 
     async def delete(self, caller: Caller, name: str) -> None:
         entry = await self._entry(caller, Operation.DELETE_TOPIC, name)
+        self.check_timely()
         self._quotas.changing(caller, 1)
         with audited(caller, "delete_cloud_queue", name):
             await self._catalog.change_cloud_queue(entry, Delete())

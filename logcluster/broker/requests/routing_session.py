@@ -55,6 +55,8 @@ class RoutingEnvironment:
     access: Access
     quotas: Quotas
     storage: StorageQuotas
+    count_delayed: Callable[[str, bytes], Awaitable[int]]
+    """Counts the delayed records that other protocols have sent to a queue, given its topic and topic ID."""
     scope: TaskScope
     random_id: Callable[[], bytes]
 
@@ -76,6 +78,7 @@ class RoutingSession:
         self._access = environment.access
         self._catalog = environment.catalog
         self._relay = environment.relay
+        self._lapse_count = environment.catalog.lapse_count
 
     @property
     def has_virtual_host(self) -> bool:
@@ -84,6 +87,15 @@ class RoutingSession:
 
     def _check(self, operation: Operation, name: str) -> None:
         self._access.check(self.caller, operation, resource_name(self.virtual_host, name))
+
+    async def _check_timely(self) -> None:
+        """Refuse a removal that may have waited out a pause. Its client may have reconnected and declared anew."""
+        await self._catalog.ready()
+        if self._catalog.is_recovering and self._catalog.lapse_count != self._lapse_count:
+            raise PreconditionFailed(
+                "nothing was removed, because the broker was out of contact and the request may be outdated",
+                hint="repeat it on a new connection, or in a few seconds",
+            )
 
     def _audited(
         self, action: str, *names: str, is_skipped: bool = False, **change: object
@@ -120,7 +132,7 @@ class RoutingSession:
     async def delete_exchange(self, name: str, *, if_unused: bool = False) -> None:
         """Delete an exchange and its bindings."""
         self._check(Operation.DELETE_TOPIC, name)
-        await self._catalog.ready()
+        await self._check_timely()
         is_absent = self._catalog.view.exchange(self.virtual_host, name) is None
         with self._audited("delete_exchange", name, is_skipped=is_absent):
             await self._catalog.delete_exchange(self.virtual_host, name, if_unused=if_unused)
@@ -206,27 +218,42 @@ class RoutingSession:
     async def delete_queue(self, name: str, *, if_unused: bool = False, if_empty: bool = False) -> int:
         """Delete a queue if it exists, and return the number of its ready messages."""
         self._check(Operation.DELETE_TOPIC, name)
-        await self._catalog.ready()
+        await self._check_timely()
         try:
             queue = self._find_usable_queue(name)
-            if if_empty:
+            if if_empty and queue.topic_id is not None:
+                if await self._environment.count_delayed(queue.topic, queue.topic_id):
+                    raise self._not_empty(name, "it has delayed messages; `logcluster schedule ls` shows them")
                 await self._relay.await_transactions(queue, refusal=f"queue '{name}' was not deleted")
+            ties = await self._relay.ties(queue, checks_brokers=if_unused)
             counts = await self._relay.count(queue)
         except QueueNotFound:
             return 0
         if if_unused and counts.consumer_count:
             raise PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' in use", hint="")
-        if if_empty and counts.ready_count:
-            raise PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' not empty", hint="")
+        if if_unused and ties.may_have_consumers:
+            raise PreconditionFailed(
+                f"queue '{name}' in vhost '{self.virtual_host}' may be in use through a broker that does not respond",
+                hint="check the brokers with `logcluster cluster health`",
+            )
+        if if_empty and (counts.ready_count or counts.unacknowledged_count or ties.letter_count):
+            hint = (
+                "" if counts.ready_count else "it has unacknowledged messages, or dead letters that wait for a target"
+            )
+            raise self._not_empty(name, hint)
         if queue.owner is None:
             self._environment.quotas.changing(self.caller, 1)
         with self._audited("delete_named_queue", name, is_skipped=queue.owner is not None, messages=counts.ready_count):
             await self._catalog.delete_queue(queue, self.owner)
         return counts.ready_count
 
+    def _not_empty(self, name: str, hint: str) -> PreconditionFailed:
+        return PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' not empty", hint=hint)
+
     async def purge(self, name: str) -> int:
         """Remove a queue's ready messages, and return their number. Whoever may consume them may do this."""
         queue = await self.readable_queue(name)
+        await self._check_timely()
         with self._audited("purge_named_queue", name, is_skipped=queue.owner is not None):
             return await self._relay.purge(queue)
 
@@ -245,7 +272,7 @@ class RoutingSession:
     ) -> None:
         self._check(Operation.READ_TOPIC, binding.source)
         self._check(Operation.WRITE_TOPIC, binding.destination)
-        await self._catalog.ready()
+        await (self._check_timely() if action == "unbind" else self._catalog.ready())
         view = self._catalog.view
         queue = view.queue(self.virtual_host, binding.destination) if binding.destination_type == "queue" else None
         record = AuditRecord(

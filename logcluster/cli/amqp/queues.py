@@ -138,7 +138,7 @@ async def delete(
     name: Name,
     virtual_host: VirtualHost = DEFAULT_VIRTUAL_HOST,
     if_unused: Annotated[bool, typer.Option("--if-unused", help="Fail if it has consumers.")] = False,
-    if_empty: Annotated[bool, typer.Option("--if-empty", help="Fail if it has ready messages.")] = False,
+    if_empty: Annotated[bool, typer.Option("--if-empty", help="Fail if it has any unfinished messages.")] = False,
     if_exists: IfExists = False,
     yes: Yes = False,
 ) -> None:

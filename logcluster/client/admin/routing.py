@@ -180,7 +180,7 @@ class RoutingAdmin:
             name: The queue.
             virtual_host: Its virtual host.
             if_unused: Raise `PreconditionFailed` if the queue has consumers.
-            if_empty: Raise `PreconditionFailed` if the queue has ready messages.
+            if_empty: Raise `PreconditionFailed` if the queue has any unfinished messages.
         """
         with _explaining():
             queue = pb.QueueName(virtual_host=virtual_host, name=name)

@@ -6,7 +6,6 @@ is sent, so that the next leader after a crash sends the same batch.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -14,6 +13,7 @@ from typing import Final
 
 from logcluster.core.queues.offset_set import OffsetSet
 from logcluster.core.queues.retry import EndAction
+from logcluster.core.queues.routes import Routes
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import SEQUENCE_MAX
 from logcluster.model.queues import DeadLetterBatch
@@ -27,7 +27,7 @@ class Archiver:
 
     Attributes:
         archiving, blocked: unfinished records that ended, and wait to be dead-lettered or block the queue.
-        routing: records of `archiving` that go to the router instead of a batch, in the order in which they ended.
+        routing: records of `archiving` that go to the router instead of a batch.
         postponed: records of `archiving` that no batch takes until `resume_postponed`.
         remembered: finished records that were not accepted, oldest first.
         dead_letters: the batch that is being copied, or the sequence number of the next one.
@@ -48,7 +48,7 @@ class Archiver:
 
     def __init__(self, remembered: Iterable[int], dead_letters: DeadLetterBatch | None) -> None:
         self.archiving: set[int] = set()
-        self.routing: OrderedDict[int, None] = OrderedDict()
+        self.routing = Routes()
         self.postponed: set[int] = set()
         self.blocked = OffsetSet()
         self.remembered = dict.fromkeys(remembered)
@@ -58,21 +58,21 @@ class Archiver:
         self._waiting = OffsetSet()
         """Those of `archiving` that are neither in the batch nor postponed."""
 
-    def add(self, offset: int, action: EndAction) -> None:
-        """A record has ended that is not simply dropped."""
+    def add(self, offset: int, action: EndAction, owed_to: Sequence[str] = ()) -> None:
+        """A record has ended that is not simply dropped. `owed_to` is as in `Routes.add`."""
         if action == "block":
             self.blocked.add(offset)
             return
         self.archiving.add(offset)
         if action == "route":
-            self.routing[offset] = None
+            self.routing.add(offset, owed_to)
         elif offset not in self._copied:
             self._waiting.add(offset)
 
     def remove(self, offset: int) -> None:
         """It is finished, or goes back to the queue."""
         self.archiving.discard(offset)
-        self.routing.pop(offset, None)
+        self.routing.discard(offset)
         self.postponed.discard(offset)
         self._waiting.discard(offset)
         self.blocked.discard(offset)

@@ -33,6 +33,7 @@ class DeliveryHistory:
         "lost_count",
         "not_before_ms",
         "offset",
+        "owed_to",
         "priority",
         "refused_delivery",
         "returned_count",
@@ -58,6 +59,7 @@ class DeliveryHistory:
         self.end_reason: EndReason | None = None
         self.transaction: TransactionIdentity | None = None
         self.lease: LeaseTerm | None = None
+        self.owed_to: tuple[str, ...] = ()
 
     @classmethod
     def load(cls, state: QueueRecordState) -> DeliveryHistory:
@@ -85,6 +87,7 @@ class DeliveryHistory:
             traceback=self.traceback,
             priority=self.priority,
             lease=self.lease,
+            owed_to=self.owed_to,
         )
 
     def is_refused(self, delivery_count: int) -> bool:

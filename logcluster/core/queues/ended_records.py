@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import Literal
+from typing import Final, Literal
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.archiving import Archiver
@@ -13,9 +13,13 @@ from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.delivery_states import DeliveryHistory
 from logcluster.core.queues.idleness import Idleness
 from logcluster.core.queues.retry import action_after
+from logcluster.core.queues.routes import Routes
 from logcluster.model.queues import EndReason, QueuePolicy
 
 Decision = Literal["retry", "dead-letter", "drop"]
+OWED_COUNT_MAX: Final = 32
+OWED_LENGTH_MAX: Final = 600
+"""A record's remaining targets are stored only if they are this few, with this many characters in all."""
 
 
 class EndedRecords:
@@ -71,7 +75,7 @@ class EndedRecords:
         if action == "drop":
             self._drop(history.offset)
         else:
-            self._archiver.add(history.offset, action)
+            self._archiver.add(history.offset, action, history.owed_to)
 
     def _drop(self, offset: int) -> None:
         self._backlog.finish((offset,))
@@ -89,7 +93,7 @@ class EndedRecords:
         self._backlog.withdraw(offset)
         self._archiver.remove(offset)
         history = self._backlog.keep(offset)
-        history.not_before_ms = 0
+        history.not_before_ms, history.owed_to = 0, ()
         return history
 
     def decide(self, offset: int, decision: Decision) -> bool:
@@ -184,11 +188,41 @@ class EndedRecords:
         """The number of records that wait for the router."""
         return len(self._archiver.routing)
 
-    def to_route(self, count_max: int) -> dict[int, EndReason]:
-        """The next records for the router by offset, in the order in which they ended. Store their ends first."""
-        kept = self._backlog.delivery_states.kept
-        offsets = islice(self._archiver.routing, count_max)
+    @property
+    def routes(self) -> Routes:
+        """The records that wait for the router. Only this class changes them."""
+        return self._archiver.routing
+
+    def to_route(self, count_max: int, target: str | None = None) -> dict[int, EndReason]:
+        """The next records that a target lacks, or else the next unaddressed ones. Store their ends first."""
+        kept, routes = self._backlog.delivery_states.kept, self.routes
+        offsets = islice(routes.unaddressed if target is None else routes.lanes.get(target, ()), count_max)
         return {offset: reason for offset in offsets if (reason := kept[offset].end_reason) is not None}
+
+    def address(self, addressed: Iterable[tuple[int, Sequence[str]]]) -> None:
+        """Note the targets of unaddressed records, given by offset. A record without any is finished."""
+        routes, unwanted = self.routes, []
+        for offset, targets in addressed:
+            if offset in routes.unaddressed and targets:
+                routes.address(offset, targets)
+            elif offset in routes.unaddressed:
+                unwanted.append(offset)
+        self.finish_routing(unwanted)
+
+    def settle_copies(self, target: str, offsets: Iterable[int], *, is_stored: bool = True) -> None:
+        """A target has stored these records, or no longer exists. Finish those that no other target lacks."""
+        states, routed = self._backlog.delivery_states, []
+        for offset in offsets:
+            remaining = self.routes.settle(offset, target, is_stored=is_stored)
+            if remaining is None:
+                continue
+            if not remaining:
+                routed.append(offset)
+            elif len(remaining) <= OWED_COUNT_MAX and sum(map(len, remaining)) <= OWED_LENGTH_MAX:
+                # Otherwise every new leader would send the backlog of a full target to all the others again.
+                states.kept[offset].owed_to = tuple(remaining)
+                states.change(states.kept[offset])
+        self.finish_routing(routed)
 
     def finish_routing(self, offsets: Iterable[int]) -> None:
         """Finish records that the router has taken, unless an operator or a new policy has decided otherwise since."""

@@ -49,7 +49,7 @@ RETURN_TIME_MS: Final = 1_000
 """How long a new leader waits for earlier sessions before it delivers records that they may still hold."""
 SETTLED_AT_ONCE_MAX: Final = 100_000
 ROUTING_AHEAD_MAX: Final = 10_000
-"""A queue without workers reads no further while this many records wait for the router."""
+"""A queue without workers reads no further while this many records wait to be addressed."""
 REASON_LENGTH_MAX: Final = 1_000
 DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
 
@@ -171,7 +171,7 @@ class QueuePartitionState:
         return 0 if self._waits_for_router() else self._read_ahead.demand(record_size_bytes, is_reading=is_reading)
 
     def _waits_for_router(self) -> bool:
-        return not self._locks.sessions and self.ended.routing_count >= ROUTING_AHEAD_MAX
+        return not self._locks.sessions and len(self.ended.routes.unaddressed) >= ROUTING_AHEAD_MAX
 
     @property
     def has_sessions(self) -> bool:

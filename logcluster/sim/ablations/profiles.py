@@ -363,6 +363,12 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             faults_per_s=(0.3, 1.2),
             routing=True,
         ),
+        "long-pauses": Profile(
+            [Ingredient(_K.PAUSE, 1, ("random", "leader", "controller", "all"), (4_000, 20_000))],
+            faults_per_s=(0.05, 0.15),
+            routing=True,
+            sqs=True,
+        ),
         "mqtt": Profile(
             [
                 Ingredient(_K.CRASH, 4, ("random", "leader"), (20, 1_500)),

@@ -7,9 +7,11 @@ from typing import Final
 from logcluster.broker.catalog.leader import CatalogLeader
 from logcluster.broker.queues.routing import RoutingTask
 from logcluster.broker.relay.consuming.dispatch import Dispatch
+from logcluster.broker.relay.consuming.lifetimes import Lifetimes
 from logcluster.broker.relay.consuming.served_queue import ServedQueue
 from logcluster.broker.relay.consuming.stock import Stock
 from logcluster.broker.relay.publishing import Publisher
+from logcluster.core.catalog.absences import Absences
 from logcluster.core.relay.outbox import Outbox
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
@@ -70,10 +72,10 @@ ABLATIONS: Final = (
         profile="routing",
         patch=Patch(
             Edit(
-                RoutingTask._route_next,
-                "if letters and self.is_running:",
-                "if letters and self.is_running:\n        self._ended.finish_routing(offsets)\n"
-                "        self._on_change()\n        return await self._call(letters)\n    if False:",
+                RoutingTask._send,
+                "lane = self._lanes.setdefault(target, _Lane())",
+                "self._ended.settle_copies(target, offsets)\n    self._on_change()\n"
+                "    lane = self._lanes.setdefault(target, _Lane())",
             )
         ),
     ),
@@ -94,5 +96,44 @@ ABLATIONS: Final = (
         expected=frozenset({"routing-beyond-credit"}),
         profile="routing",
         patch=Patch(Edit(Dispatch.update_credit, "holding.limit - holding.sent_count", "holding.limit")),
+    ),
+    Ablation(
+        name="unused-queue-grace",
+        safeguard="a queue that has lost its consumers in a failure is kept for a grace period",
+        promise="P1",
+        source="AMQP 0-9-1: an auto-delete queue is deleted when all consumers have finished using it",
+        expected=frozenset({"routing-deleted-in-use"}),
+        profile="long-pauses",
+        patch=Patch(Edit(Lifetimes.is_in_doubt, "return remaining_ms > 0", "return False")),
+    ),
+    Ablation(
+        name="exclusive-queue-grace",
+        safeguard="the exclusive queues of a fenced broker are kept for a grace period",
+        promise="P1",
+        source="AMQP 0-9-1: an exclusive queue is deleted when its connection closes",
+        expected=frozenset({"routing-deleted-in-use"}),
+        profile="long-pauses",
+        patch=Patch(Edit(Absences.is_overdue, ">= self._grace_ms", ">= 0")),
+    ),
+    Ablation(
+        name="lane-per-target",
+        safeguard="each dead-letter target is retried on its own, and later letters go ahead to the others",
+        promise="P7",
+        source="a delay queue that dead-letters to a fanout exchange",
+        expected=frozenset({"routing-starved"}),
+        profile="routing",
+        patch=Patch(
+            Edit(RoutingTask._step, "if routes.may_address:", "if routes.may_address and not routes.lanes:"),
+            Edit(RoutingTask._step, "is_new_due = routes.may_address", "is_new_due = not routes.lanes"),
+        ),
+    ),
+    Ablation(
+        name="letters-before-deletion",
+        safeguard="an unused queue is deleted only when its dead letters are stored",
+        promise="P7",
+        source="a delay queue with x-expires",
+        expected=frozenset({"routing-lost"}),
+        profile="routing",
+        patch=Patch(Edit(ServedQueue._delete, "await self._count_letters(letters_wait_ms) or ", "")),
     ),
 )

@@ -22,6 +22,7 @@ from logcluster.sim.scenarios import (
     queues,
     quorum,
     readers,
+    routing,
     sizes,
     storage,
     transactions,
@@ -51,6 +52,7 @@ _KINDS: Final = (
     transactions,
     zombies,
     queues,
+    routing,
 )
 
 SCENARIOS: Final[Mapping[str, Scenario]] = MappingProxyType(

@@ -19,6 +19,9 @@ from logcluster.node.queues import Queues
 from logcluster.node.relay import RelayComponent
 from logcluster.sim.world import World, WorldOptions
 
+GRACE_MS = 8_000
+"""For how long a failure postpones the deletion of an unused queue."""
+
 
 class Worker:
     """A consumer or a fetcher on one broker. It is its own `Receiver`."""
@@ -165,9 +168,16 @@ class Scene:
         return dead
 
 
-def play(script: Callable[[Scene], Awaitable[None]], *, seed: int = 1, brokers: int = 3) -> None:
+def play(
+    script: Callable[[Scene], Awaitable[None]],
+    *,
+    seed: int = 1,
+    brokers: int = 3,
+    settings: dict[str, Any] | None = None,
+) -> None:
     """Run a script, and fail if a broker fails unexpectedly."""
-    world = World(seed, WorldOptions(brokers=brokers, settings={"queues.partitions": 1}))
+    settings = {"queues.partitions": 1, "queues.failure_grace_ms": GRACE_MS, **(settings or {})}
+    world = World(seed, WorldOptions(brokers=brokers, settings=settings))
     unexpected: list[tuple[str, BaseException | None]] = []
     world.on_unexpected = lambda message, error: unexpected.append((message, error))
 

@@ -6,10 +6,9 @@ import asyncio
 import random
 
 import pytest
-from support.sim.consuming_scene import Scene, Worker, play
+from support.sim.consuming_scene import GRACE_MS, Scene, Worker, play
 
 from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.relay.consuming.lifetimes import RETURN_MS
 from logcluster.model.errors import QueueInExclusiveUse, RequestTimedOut
 
 
@@ -131,7 +130,7 @@ def test_an_exclusive_consumer_of_an_auto_delete_queue_survives_a_failover() -> 
         await scene.kill_leader()
         with pytest.raises(QueueInExclusiveUse):
             await scene.consume(second_id)
-        await scene.world.sleep_ms(2 * RETURN_MS)
+        await scene.world.sleep_ms(GRACE_MS + 1_000)
         await scene.publish(1)
         await worker.expect(1)
 
@@ -146,19 +145,22 @@ def test_a_new_leader_deletes_an_auto_delete_queue_whose_consumer_died(has_consu
             await scene.consume(scene.leader)
         survivor = scene.others[0]
         await scene.kill_leader()
-        await scene.world.sleep_ms(RETURN_MS + 1_000)
+        await scene.world.sleep_ms(GRACE_MS - 500)
+        assert scene.exists(survivor)
+        await scene.world.sleep_ms(1_500)
         assert scene.exists(survivor) is not has_consumer
 
     play(script)
 
 
-def test_a_new_leader_restarts_the_expiry_time() -> None:
+def test_a_new_leader_postpones_the_expiry() -> None:
     async def script(scene: Scene) -> None:
         await scene.declare(x_expires=6_000)
         await scene.world.sleep_ms(2_000)
         survivor = scene.others[0]
+        scene.world.nodes[scene.leader].keep_down = True
         await scene.kill_leader()
-        await scene.world.sleep_ms(5_500)
+        await scene.world.sleep_ms(GRACE_MS - 500)
         assert scene.exists(survivor)
         await scene.world.sleep_ms(1_000)
         assert not scene.exists(survivor)

@@ -6,7 +6,7 @@ from support.sim.relays import Relays, message
 from logcluster.broker.relay import dead_letters
 from logcluster.core.amqp.messages import to_delivery
 from logcluster.core.amqp.properties import headers_of, split_properties
-from logcluster.model.errors import NotReady, QueueFull
+from logcluster.model.errors import NotReady
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.model.routing.entries import Binding
@@ -25,8 +25,12 @@ def deaths(delivered):
 
 
 async def route(cluster, queue, *bodies):
-    letters = [(message(body), "rejected") for body in bodies]
-    await cluster.on(0, cluster.relay(0).dead_letters.route(queue, letters))
+    """Publish messages, and reject them."""
+    consumer, inbox = await cluster.consume(0, queue)
+    await cluster.store(0, queue, bodies)
+    await cluster.wait(lambda: len(inbox.deliveries) == len(bodies))
+    cluster.call(0, consumer.settle, inbox.deliveries, "reject")
+    await cluster.world.sleep_ms(200)
 
 
 @kinds
@@ -65,27 +69,12 @@ def test_a_possible_repeat_is_delivered_as_redelivered_even_after_another_queue(
     async def scenario(cluster):
         _, inbox = await cluster.consume(0, await cluster.declare("due", owner_id=owner_id))
         await cluster.declare("delay", owner_id=owner_id, message_ttl=10, **to("due"))
-        source = await cluster.declare("source", **to("delay"))
-        letters = [(message(1), "rejected"), (as_repeat(message(2)), "rejected")]
-        await cluster.on(0, cluster.relay(0).dead_letters.route(source, letters))
+        source = await cluster.declare("source", message_ttl=10, **to("delay"))
+        for one in (message(1), as_repeat(message(2))):
+            cluster.call(0, cluster.relay(0).publish, source, one)
         await cluster.wait(lambda: len(inbox.deliveries) == 2)
         assert [one.is_redelivered for one in inbox.deliveries] == [False, True]
         assert b"logcluster.repeat" not in to_delivery(inbox.deliveries[1].message, "").properties
-
-    Relays(brokers=1).run(scenario)
-
-
-def test_a_retry_that_is_marked_as_a_repeat_skips_the_stored_copies():
-    async def scenario(cluster):
-        target = await cluster.declare("target", owner_id=0, max_length=1, overflow="reject-publish")
-        source = await cluster.declare("source", **to("target"))
-        with pytest.raises(QueueFull):
-            await route(cluster, source, 1, 2)
-        _, inbox = await cluster.consume(0, target)
-        letters = [(as_repeat(message(number)), "rejected") for number in (1, 2)]
-        await cluster.on(0, cluster.relay(0).dead_letters.route(source, letters))
-        await cluster.world.sleep_ms(1)
-        assert inbox.numbers == [1, 2]
 
     Relays(brokers=1).run(scenario)
 
@@ -98,33 +87,12 @@ def test_a_retry_publishes_only_the_copies_that_failed():
         for target in (roomy, narrow):
             binding = Binding(source="amq.fanout", destination=target.name)
             await cluster.on(0, cluster.catalog(0).bind(binding, target.owner))
-        for _ in range(3):
-            with pytest.raises(QueueFull):
-                await route(cluster, source, 1, 1, 1)
-        _, inbox = await cluster.consume(0, narrow)
         await route(cluster, source, 1, 1, 1)
+        await cluster.world.sleep_ms(1_000)
+        _, inbox = await cluster.consume(0, narrow)
+        await cluster.world.sleep_ms(5_000)
         assert ((await cluster.count(0, roomy)).ready_count, inbox.numbers) == (3, [1] * 3)
-        await route(cluster, source, 1)
-        assert (await cluster.count(0, roomy)).ready_count == 4
-
-    Relays(brokers=1).run(scenario)
-
-
-@pytest.mark.parametrize("limit", ["REMEMBERED_MS_MAX", "REMEMBERED_COPIES_MAX"])
-def test_stored_copies_are_not_remembered_forever(monkeypatch, limit):
-    monkeypatch.setattr(dead_letters, limit, 2)
-
-    async def scenario(cluster):
-        target = await cluster.declare("target", owner_id=0, max_length=1, overflow="reject-publish")
-        first, second = [await cluster.declare(name, owner_id=0, **to("target")) for name in ("first", "second")]
-        for source in (first, second):
-            with pytest.raises(QueueFull):
-                await route(cluster, source, 1, 2)
-        await cluster.world.sleep_ms(5)
-        _, inbox = await cluster.consume(0, target)
-        await route(cluster, first, 1, 2)
-        await cluster.world.sleep_ms(1)
-        assert inbox.numbers == [1, 1, 2]
+        assert deaths(inbox.deliveries[-1]) == [("source", "rejected")]
 
     Relays(brokers=1).run(scenario)
 
@@ -159,7 +127,9 @@ def test_letters_that_can_never_arrive_are_dropped_and_counted(monkeypatch):
         await cluster.declare("full", owner_id=0, max_length=0, overflow="reject-publish")
         await route(cluster, await cluster.declare("a", owner_id=0, dead_letter_exchange="missing"), 1)
         await route(cluster, await cluster.declare("b", owner_id=0, **to("missing")), 1)
-        await route(cluster, await cluster.declare("c", owner_id=0, **to("durable")), bytes(BATCH_SIZE_BYTES_MAX))
+        large = [(message(bytes(BATCH_SIZE_BYTES_MAX)), "rejected")]
+        cluster.call(0, router.send, await cluster.declare("c", owner_id=0, **to("durable")), large)
+        await cluster.world.sleep_ms(10)
         light = await cluster.declare("d", owner_id=0, max_length=0, **to("full"))
         monkeypatch.setattr(dead_letters, "BACKLOG_BYTES_MAX", 1_000)
         await cluster.store(0, light, [1, bytes(1_000)])
@@ -170,6 +140,6 @@ def test_letters_that_can_never_arrive_are_dropped_and_counted(monkeypatch):
         causes = ["no_exchange", "no_route", "too_large", "refused", "overloaded", "malformed"]
         assert router.dropped_counts == dict.fromkeys(causes, 1)
         with pytest.raises(NotReady):
-            await cluster.on(0, router.route_from_topic(TopicId(bytes(16)), [(message(1), "expired")]))
+            await cluster.on(0, router.address(TopicId(bytes(16)), [(message(1), "expired")]))
 
     Relays(brokers=1).run(scenario)

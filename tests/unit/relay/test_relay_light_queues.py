@@ -166,7 +166,7 @@ def test_messages_for_the_queues_of_a_dead_broker_are_confirmed(fault):
             with pytest.raises(QueueNotFound):
                 await cluster.count(0, queue)
 
-    Relays().run(scenario)
+    Relays(settings={"queues.failure_grace_ms": 10_000}).run(scenario)
 
 
 def test_a_failed_deletion_is_repeated_and_the_queue_takes_no_consumer_meanwhile(monkeypatch):

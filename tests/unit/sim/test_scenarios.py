@@ -13,6 +13,7 @@ from logcluster.sim.scenarios import OFF_SCRIPT, SCENARIOS, Scenario
 from logcluster.sim.scenarios.power import Loss
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
+from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
@@ -220,4 +221,4 @@ def test_every_expected_name_can_be_found() -> None:
     for name, scenario in SCENARIOS.items():
         assert scenario.expected, name
         own = {found for found in scenario.expected if found.startswith("script-")}
-        assert scenario.expected - own <= {*INVARIANTS, *rules(), *GROUP_ANOMALIES, *of_stage}, name
+        assert scenario.expected - own <= {*INVARIANTS, *rules(), *GROUP_ANOMALIES, *ROUTING_ANOMALIES, *of_stage}, name

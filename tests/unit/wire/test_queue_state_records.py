@@ -56,6 +56,7 @@ HISTORY = QueueRecordState(
     transaction=TransactionIdentity("payments", 8, 1),
     priority=9,
     lease=LeaseTerm(1_700_000_000_000, 1_700_043_200_000, 43_200_000, -(2**63)),
+    owed_to=("audit", "überlauf"),
 )
 RECORDS: list[QueueRecord] = [
     StateRecord(NAME, StateValue(12, 3, True, 1_790_000_000_000, PROGRESS)),

@@ -59,9 +59,18 @@ class Attachment:
     Args:
         numbers: ascending numbers for handles and requests.
         on_unused: called when there are no more holders or requests.
+        is_failing: whether this broker is shutting down, or its clients may be leaving because it was out of contact.
     """
 
-    def __init__(self, topic_id: TopicId, numbers: Iterator[int], on_unused: Callable[[Attachment], None]) -> None:
+    def __init__(
+        self,
+        topic_id: TopicId,
+        numbers: Iterator[int],
+        on_unused: Callable[[Attachment], None],
+        *,
+        is_failing: Callable[[], bool],
+    ) -> None:
+        self.is_failing = is_failing
         self.topic_id = topic_id
         self.holders: dict[int, DurableHolder] = {}
         self._numbers = numbers

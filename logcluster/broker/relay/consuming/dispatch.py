@@ -108,10 +108,10 @@ class Dispatch:
         await self.stock.settle(counts, self._outcomes[operation.kind])
 
     async def close(self, holding: Holding, *, is_seen: bool) -> None:
-        """Remove a holder, and return its messages to the queue."""
+        """Remove a holder, and return its messages. The loss of its broker does not count against a delivery limit."""
         self.consumers.remove(holding)
         del holding.subscriber.holders[holding.id]
-        await self.stock.settle(holding.held, self._outcomes[Operation.KIND_REQUEUE] if is_seen else GIVE_BACK)
+        await self.stock.settle(holding.held, RETURN if is_seen else GIVE_BACK)
 
     # Delivering.
 

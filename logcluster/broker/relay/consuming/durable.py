@@ -18,7 +18,7 @@ from logcluster.broker.relay.consuming.link import Link
 from logcluster.broker.relay.consuming.messages import Operation
 from logcluster.broker.relay.consuming.roll_call import ROLL_CALL_MS
 from logcluster.broker.relay.consuming.subscribers import Listener
-from logcluster.broker.relay.ports import Consumer, ConsumerOptions, Fetcher, Receiver
+from logcluster.broker.relay.ports import Consumer, ConsumerOptions, Fetcher, Receiver, Ties
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import check_writable, standby_source_of
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError, QueueNotFound
@@ -47,6 +47,7 @@ class DurableConsuming:
         """Follow the metadata and the catalog."""
         self._environment.loader.subscribe(self)
         self._environment.catalog.watch(self)
+        self._environment.queues.environment.on_worker_left = self.leader.lifetimes.on_worker_left
 
     async def close(self) -> None:
         """End all consumers and requests."""
@@ -100,6 +101,16 @@ class DurableConsuming:
             consumer_count=event.consumer_count,
         )
 
+    async def ties(self, queue: NamedQueue, *, checks_brokers: bool) -> Ties:
+        """See `Consuming.ties`."""
+        counts_letters = queue.options.dead_letter_exchange is not None
+        if not (counts_letters or checks_brokers) or standby_source_of(self._topic(queue)):
+            return Ties()
+        attachment = self._attachment(queue)
+        operation = Operation(kind=Operation.KIND_COUNT, counts_letters=counts_letters, checks_brokers=checks_brokers)
+        event = await attachment.call(attachment.request(operation))
+        return Ties(event.letter_count, event.may_have_consumers)
+
     async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
         """See `Consuming.await_transactions`. The leader does not wait, because that would hold up the consumers."""
 
@@ -130,7 +141,7 @@ class DurableConsuming:
         assert topic_id is not None
         attachment = self._attachments.get(topic_id)
         if attachment is None:
-            attachment = Attachment(topic_id, self._numbers, self._forget)
+            attachment = Attachment(topic_id, self._numbers, self._forget, is_failing=self._is_failing)
             image = self._environment.loader.image
             if self._is_closed:
                 attachment.end(BrokerNotAvailable("the broker is shutting down"))
@@ -140,6 +151,10 @@ class DurableConsuming:
                 self._attachments[topic_id] = attachment
                 self._follow(attachment, image)
         return attachment
+
+    def _is_failing(self) -> bool:
+        environment = self._environment
+        return self.leader.is_over or environment.may_be_fenced() or environment.catalog.is_recovering
 
     def _forget(self, attachment: Attachment) -> None:
         if self._attachments.get(attachment.topic_id) is attachment:

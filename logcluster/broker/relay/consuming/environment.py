@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from logcluster.broker.catalog.ports import Catalog
@@ -21,6 +22,8 @@ class Environment:
 
     broker_id: int
     incarnation_id: bytes
+    failure_grace_ms: int
+    may_be_fenced: Callable[[], bool]
     catalog: Catalog
     queues: LocalQueues
     states: QueueStates

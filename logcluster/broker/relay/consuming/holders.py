@@ -82,7 +82,8 @@ class DurableHolder:
         if self.held:
             self._attachment.settling(self, Operation.KIND_REQUEUE).update(self.held)
             self.held.clear()
-        self.last_outcome = self._attachment.request(Operation(kind=Operation.KIND_CLOSE, holder_id=self.id))
+        operation = Operation(kind=Operation.KIND_CLOSE, holder_id=self.id, is_forced=self._attachment.is_failing())
+        self.last_outcome = self._attachment.request(operation)
 
     def grant(self, count: int) -> None:
         """See `Consumer.grant`."""

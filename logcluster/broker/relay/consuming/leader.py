@@ -25,11 +25,11 @@ class Leader:
         self._roll_call = RollCall(environment)
         self._queues: dict[TopicId, ServedQueue] = {}
         self._listeners: dict[Listener, None] = {}
-        self._is_over = False
+        self.is_over = False
 
     def end(self) -> None:
         """The broker is shutting down: end all links. Idempotent."""
-        self._is_over = True
+        self.is_over = True
         self.lifetimes.end()
         for queue in list(self._queues.values()):
             queue.end(is_shutdown=True)
@@ -42,7 +42,7 @@ class Leader:
         Raises:
             BrokerNotAvailable: this broker is shutting down.
         """
-        if self._is_over:
+        if self.is_over:
             raise BrokerNotAvailable("the broker is shutting down")
         self._listeners[listener] = None
 
@@ -57,6 +57,8 @@ class Leader:
         broker_id = self._environment.broker_id
         if any(one.leader_id == broker_id and one.leader_epoch for one in delta.changed_partitions):
             self._roll_call.invalidate()
+        if delta.changed_broker_ids:
+            self._roll_call.follow_brokers()
         self.lifetimes.on_metadata(delta)
         if self._queues:
             changed = [one.topic_id for one in delta.changed_partitions]
@@ -83,7 +85,7 @@ class Leader:
                     subscriber.queue.post(subscriber, operation)
             elif operation.kind == Operation.KIND_PING:
                 listener.outbox.put(Event(kind=Event.KIND_PONG, sequence=operation.sequence))
-            elif operation.kind == Operation.KIND_ATTACH and not self._is_over:
+            elif operation.kind == Operation.KIND_ATTACH and not self.is_over:
                 queue = self._serve(TopicId(operation.topic_id), operation.leader_epoch)
                 subscriber = listener.subscribers[operation.handle] = Subscriber(listener, operation.handle, queue)
                 queue.post(subscriber, operation)

@@ -1,4 +1,8 @@
-"""Schedules the checks that delete unused queues: those with `expires_ms`, and auto-delete queues after a failover."""
+"""Schedules the checks that delete unused queues: auto-delete queues, and those with `expires_ms`.
+
+A failure can make a queue look unused. It puts the queue in doubt, and a queue in doubt is not deleted. The doubt ends
+after `queues.failure_grace_ms`, or when the last consumer leaves by itself and no broker can have another.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +16,8 @@ from logcluster.core.metadata.image import MetadataDelta
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import NamedQueue
 
-RETURN_MS: Final = 3_000
-"""How long a new leader waits for a consumer before it deletes an auto-delete queue that has had one."""
+LATE_MS: Final = 1_000
+"""A timer that fires this late shows that the broker was paused."""
 RETRY_MS: Final = 1_000
 WORKER_CHECK_MS: Final = 3_000
 """How often an auto-delete queue is checked while only workers of other protocols use it. They leave unnoticed."""
@@ -22,13 +26,14 @@ CHECK_PAUSE_MS: Final = 20
 
 
 class _Lifetime:
-    __slots__ = ("check_ms", "leader_epoch", "queue", "used_ms")
+    __slots__ = ("check_ms", "doubt_until_ms", "leader_epoch", "queue", "used_ms")
 
     def __init__(self, queue: NamedQueue) -> None:
         self.queue = queue
         self.leader_epoch: int | None = None
         """None while another broker leads the queue."""
         self.used_ms = 0
+        self.doubt_until_ms: int | None = None
         self.check_ms: int | None = None
 
 
@@ -66,8 +71,14 @@ class Lifetimes:
             self._timer.cancel()
 
     def on_metadata(self, delta: MetadataDelta) -> None:
-        """Start the time of the queues that this broker has become the leader of."""
+        """Start the time of the queues that this broker has become the leader of, and note fenced brokers."""
         if self._lifetimes:
+            brokers = self._environment.loader.image.brokers
+            if any(broker_id in brokers and brokers[broker_id].is_fenced for broker_id in delta.changed_broker_ids):
+                # Its clients may keep a queue alive by gets and declarations, which leave no trace here.
+                for topic_id, lifetime in self._lifetimes.items():
+                    if lifetime.queue.options.expires_ms is not None:
+                        self.doubt(topic_id)
             for partition in delta.changed_partitions:
                 if partition.topic_id in self._lifetimes:
                     self._follow(partition.topic_id)
@@ -80,8 +91,40 @@ class Lifetimes:
         elif lifetime.leader_epoch != partition.leader_epoch:
             lifetime.leader_epoch = partition.leader_epoch
             self.use(topic_id)
-            if lifetime.queue.is_auto_delete and partition.leader_epoch:
-                self.check_in(topic_id, RETURN_MS)
+            if partition.leader_epoch:
+                self.doubt(topic_id)
+
+    def on_worker_left(self, group: str, is_lost: bool) -> None:
+        """The session of a native or Kafka worker has ended. A queue's group has the name of its topic."""
+        topic_id = self._environment.loader.image.topic_ids.get(group)
+        if topic_id is not None:
+            self.use(topic_id)
+            if is_lost:
+                self.doubt(topic_id)
+
+    def doubt(self, topic_id: TopicId) -> None:
+        """A failure may have cut off clients of a queue: keep it for the grace period."""
+        if (lifetime := self._lifetimes.get(topic_id)) is not None:
+            grace_ms = self._environment.failure_grace_ms
+            lifetime.doubt_until_ms = self._environment.clock.monotonic_ms() + grace_ms
+            self.check_in(topic_id, grace_ms)
+
+    def end_doubt(self, topic_id: TopicId) -> None:
+        """No consumer of a queue is missing."""
+        if (lifetime := self._lifetimes.get(topic_id)) is not None:
+            lifetime.doubt_until_ms = None
+
+    def is_in_doubt(self, topic_id: TopicId) -> bool:
+        """Return whether a queue must be kept even if it looks unused. If so, check it again when that ends."""
+        if self._environment.may_be_fenced():
+            self.doubt(topic_id)
+        lifetime = self._lifetimes.get(topic_id)
+        if lifetime is None or lifetime.doubt_until_ms is None:
+            return False
+        remaining_ms = lifetime.doubt_until_ms - self._environment.clock.monotonic_ms()
+        if remaining_ms > 0:
+            self.check_in(topic_id, remaining_ms)
+        return remaining_ms > 0
 
     def use(self, topic_id: TopicId) -> None:
         """Restart a queue's `expires_ms`."""
@@ -128,6 +171,9 @@ class Lifetimes:
     def _on_timer(self) -> None:
         self._timer = None
         now_ms, count = self._environment.clock.monotonic_ms(), 0
+        if now_ms - self._timer_ms >= LATE_MS:
+            for topic_id in [topic_id for check_ms, topic_id in self._checks if check_ms <= now_ms]:
+                self.doubt(topic_id)
         while self._checks and self._checks[0][0] <= now_ms and count < CHECKS_AT_ONCE_MAX:
             check_ms, topic_id = heapq.heappop(self._checks)
             if self._is_current(check_ms, topic_id):

@@ -1,22 +1,28 @@
-"""Lets a new leader wait until the other brokers have attached their consumers, and no longer."""
+"""Lets a leader wait until the other brokers have attached their consumers, and tells it whether all have."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from typing import Final
+from collections.abc import Iterable
+from functools import partial
+from typing import Final, Literal, TypeAlias
 
 import grpc
 
+from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.relay.consuming.environment import Environment
+from logcluster.core.catalog.absences import Absences
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb, consuming_pb2_grpc
+from logcluster.wire.status import is_connection_refused
 
 ROLL_CALL_MS: Final = 2_000
 """How long a new leader waits for a broker that is silent but not fenced."""
+
+Answer: TypeAlias = Literal["present", "exited", "silent"]
 
 
 class RollCall:
@@ -25,6 +31,7 @@ class RollCall:
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
         self._task: asyncio.Task[None] | None = None
+        self._absences = Absences(environment.failure_grace_ms)
 
     def invalidate(self) -> None:
         """This broker may have gained a leadership."""
@@ -36,21 +43,37 @@ class RollCall:
             self._task = self._environment.scope.spawn(self._ask_all(), name="roll-call")
         await asyncio.shield(self._task)
 
+    def follow_brokers(self) -> None:
+        """The registration of a broker has changed."""
+        self._absences.follow(self._environment.loader.image.brokers, self._environment.clock.monotonic_ms())
+
+    async def is_complete(self) -> bool:
+        """Ask again, and return whether every broker that may have clients has attached their consumers."""
+        self.follow_brokers()
+        now_ms, brokers = self._environment.clock.monotonic_ms(), self._environment.loader.image.brokers.values()
+        asked = [broker for broker in brokers if not self._absences.is_overdue(broker.broker_id, now_ms)]
+        return "silent" not in await self._ask(asked)
+
     async def _ask_all(self) -> None:
-        image = self._environment.loader.image
-        request = pb.AwaitAttachmentsRequest(leader_id=self._environment.broker_id, metadata_offset=image.offset)
+        # A broker that cannot answer attaches later, and its messages may be delivered twice.
+        await self._ask([broker for broker in self._environment.loader.image.brokers.values() if not broker.is_fenced])
+
+    async def _ask(self, brokers: Iterable[BrokerRegistration]) -> list[Answer]:
+        environment = self._environment
+        ask = partial(
+            call_roll, environment.channels, leader_id=environment.broker_id, offset=environment.loader.image.offset
+        )
         async with TaskScope("roll-call") as scope:
             # This broker is asked too, so that its own consumers need no second mechanism.
-            asked = [
-                scope.spawn(self._ask(broker, request), name="ask")
-                for broker in image.brokers.values()
-                if not broker.is_fenced
-            ]
-            if asked:
-                await asyncio.wait(asked)
+            return [await task for task in [scope.spawn(ask(broker), name="ask") for broker in brokers]]
 
-    async def _ask(self, broker: BrokerRegistration, request: pb.AwaitAttachmentsRequest) -> None:
-        # A broker that cannot answer attaches later, and its messages may be delivered twice.
-        with contextlib.suppress(grpc.aio.AioRpcError, LogClusterError):
-            channel = self._environment.channels.channel(Endpoint(broker.host, broker.lane_port))
-            await consuming_pb2_grpc.ConsumeServiceStub(channel).AwaitAttachments(request, timeout=ROLL_CALL_MS / 1000)
+
+async def call_roll(channels: Channels, broker: BrokerRegistration, *, leader_id: int, offset: int = 0) -> Answer:
+    """Wait until a broker has attached its consumers to the queues that a leader has as of a metadata offset."""
+    request = pb.AwaitAttachmentsRequest(leader_id=leader_id, metadata_offset=offset)
+    try:
+        channel = channels.channel(Endpoint(broker.host, broker.lane_port))
+        await consuming_pb2_grpc.ConsumeServiceStub(channel).AwaitAttachments(request, timeout=ROLL_CALL_MS / 1000)
+    except (grpc.aio.AioRpcError, LogClusterError) as error:
+        return "exited" if broker.is_fenced and is_connection_refused(error) else "silent"
+    return "present"

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.broker.relay.consuming.dispatch import Dispatch
 from logcluster.broker.relay.consuming.environment import Environment
-from logcluster.broker.relay.consuming.lifetimes import RETRY_MS, RETURN_MS, WORKER_CHECK_MS, Lifetimes
+from logcluster.broker.relay.consuming.lifetimes import RETRY_MS, WORKER_CHECK_MS, Lifetimes
 from logcluster.broker.relay.consuming.messages import Event, Operation
 from logcluster.broker.relay.consuming.roll_call import RollCall
 from logcluster.broker.relay.consuming.stock import Stock
@@ -36,6 +36,9 @@ GRACE_MS: Final = 1_000
 LEADERSHIP_WAIT_MS: Final = 5_000
 LEADERSHIP_PAUSE_MS_MAX: Final = 50
 READ_RETRY_MS: Final = 100
+LETTERS_WAIT_MS: Final = 2_000
+"""How long a client's cancellation or deletion waits for the queue's dead letters to be stored."""
+LETTERS_PAUSE_MS: Final = 10
 _DETACH: Final = Operation(kind=Operation.KIND_DETACH)
 _NEED_AN_ANSWER: Final = frozenset(
     {Operation.KIND_CONSUME, Operation.KIND_GET, Operation.KIND_COUNT, Operation.KIND_PURGE}
@@ -159,7 +162,7 @@ class ServedQueue:
             dispatch.stock.close()
             self._lifetimes.use(self.topic_id)
         if dispatch is not None or self._is_check_due:
-            self._lifetimes.check_in(self.topic_id, RETURN_MS)
+            self._lifetimes.doubt(self.topic_id)
         # Break the reference cycles, because the broker's garbage collector rarely visits old objects.
         for subscriber in self.subscribers.values():
             subscriber.holders.clear()
@@ -299,7 +302,7 @@ class ServedQueue:
                 dispatch.stock.note_consumer()
             elif had_consumers:  # they were not confirmed, so their broker will probably ask for them again
                 self._lifetimes.use(self.topic_id)
-                self._lifetimes.check_in(self.topic_id, RETURN_MS)
+                self._lifetimes.doubt(self.topic_id)
 
     async def _apply(self, subscriber: Subscriber, operation: Operation) -> None:
         kind, dispatch = operation.kind, self._dispatch
@@ -330,7 +333,7 @@ class ServedQueue:
         if operation.kind == Operation.KIND_CLOSE:
             await dispatch.close(holding, is_seen=False)  # the listener has requeued those that it received
         if was_consumer:
-            await self._on_consumer_left(dispatch)
+            await self._on_consumer_left(dispatch, is_orderly=not operation.is_forced)
 
     async def _answer(self, subscriber: Subscriber, operation: Operation) -> None:
         kind, sequence = operation.kind, operation.sequence
@@ -364,6 +367,8 @@ class ServedQueue:
         queues, replica = self._environment.queues, self._leadership.replica
         partition = _Partition(replica.topic, 0, self.topic_id)
         ready_count = held_count = 0
+        letter_count = await self._count_letters(LETTERS_WAIT_MS) if operation.counts_letters else 0
+        may_have_consumers = operation.checks_brokers and not self._consumer_count() and not await self._knows_all()
         if self._leadership.is_over:
             raise NotLeaderOrFollower
         if replica.start_offset < replica.log.log_end_offset:
@@ -379,6 +384,8 @@ class ServedQueue:
             consumer_count=self._consumer_count(),
             last_stable_offset=replica.last_stable_offset,
             high_watermark=replica.high_watermark,
+            letter_count=letter_count,
+            may_have_consumers=may_have_consumers,
         )
 
     def _consumer_count(self) -> int:
@@ -420,18 +427,24 @@ class ServedQueue:
             for holding in list(subscriber.holders.values()):
                 await dispatch.close(holding, is_seen=True)
             if len(dispatch.consumers) < consumer_count:
-                await self._on_consumer_left(dispatch)
+                await self._on_consumer_left(dispatch, is_orderly=False)
         del self.subscribers[subscriber.listener.process]
 
     # The queue's lifetime.
 
-    async def _on_consumer_left(self, dispatch: Dispatch) -> None:
-        if not dispatch.consumers:
-            self._lifetimes.use(self.topic_id)
-            if self._queue.is_auto_delete and self._consumer_count():
-                self._lifetimes.check_in(self.topic_id, WORKER_CHECK_MS)
-            elif self._queue.is_auto_delete:
-                await self._delete("auto-delete")
+    async def _on_consumer_left(self, dispatch: Dispatch, *, is_orderly: bool) -> None:
+        lifetimes, topic_id = self._lifetimes, self.topic_id
+        if not is_orderly:
+            lifetimes.doubt(topic_id)
+        if dispatch.consumers:
+            return
+        if is_orderly and lifetimes.is_in_doubt(topic_id) and await self._knows_all():
+            lifetimes.end_doubt(topic_id)
+        lifetimes.use(topic_id)
+        if self._queue.is_auto_delete and self._consumer_count():
+            lifetimes.check_in(topic_id, WORKER_CHECK_MS)
+        elif self._queue.is_auto_delete:
+            await self._delete("auto-delete", letters_wait_ms=LETTERS_WAIT_MS)
 
     async def _check_lifetime(self) -> None:
         if self._consumer_count():
@@ -444,12 +457,39 @@ class ServedQueue:
             await self._delete("auto-delete")
         self._is_check_due = False
 
+    async def _knows_all(self) -> bool:
+        """Whether no broker has a consumer that is not counted."""
+        return await self._roll_call.is_complete() and not self._is_consumer_arriving
+
+    @property
+    def _is_consumer_arriving(self) -> bool:
+        is_attaching = any(holder.is_consumer for _, operation in self._attaching for holder in operation.holders)
+        return is_attaching or any(one is not None and one.kind == Operation.KIND_CONSUME for _, one in self._inbox)
+
+    async def _count_letters(self, wait_ms: int) -> int:
+        """Count the messages that the queue owes to its dead-letter exchange, after waiting for them to be stored."""
+        clock, replica = self._environment.clock, self._leadership.replica
+        if self._queue.options.dead_letter_exchange is None or replica.start_offset >= replica.log.log_end_offset:
+            return 0
+        deadline_ms, partition = clock.monotonic_ms() + wait_ms, _Partition(replica.topic, 0, self.topic_id)
+        while (count := await self._environment.queues.letter_count(replica.topic, partition)) and (
+            clock.monotonic_ms() < deadline_ms
+        ):
+            await clock.sleep_ms(LETTERS_PAUSE_MS)
+        return count
+
     async def _had_consumer(self) -> bool:
         key = QueuePartitionKey(self._queue.topic, self.topic_id, 0)
         progress = await self._environment.states.progress_of(key, timeout_ms=STATE_TIMEOUT_MS)
         return progress is not None and progress.had_consumer
 
-    async def _delete(self, reason: str) -> None:
+    async def _delete(self, reason: str, *, letters_wait_ms: int = 0) -> None:
+        """Delete the queue, which looks unused, unless that must wait. Every automatic deletion comes through here."""
+        if self._lifetimes.is_in_doubt(self.topic_id):
+            return
+        if await self._count_letters(letters_wait_ms) or self._is_consumer_arriving or self._consumer_count():
+            self._lifetimes.check_in(self.topic_id, RETRY_MS)
+            return
         # Deleting the topic ends this task, which must not interrupt the deletion.
         if await asyncio.shield(self._environment.scope.spawn(self._try_delete(reason), name="delete")):
             raise QueueNotFound
@@ -457,7 +497,7 @@ class ServedQueue:
     async def _try_delete(self, reason: str) -> bool:
         queue = self._queue
         try:
-            await self._environment.catalog.delete_queue(queue, None)
+            await self._environment.catalog.delete_queue(queue, None, leader_epoch=self._leader_epoch)
         except LogClusterError as error:
             log.warning("unused_queue_not_deleted", topic=queue.topic, reason=reason, error=repr(error))
             self._lifetimes.check_in(self.topic_id, RETRY_MS)

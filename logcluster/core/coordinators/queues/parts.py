@@ -46,6 +46,8 @@ def take_part(records: Sequence[QueueRecordState], *, size_bytes_max: int | None
     for count, record in enumerate(records):
         size_bytes += _KEY_SIZE_BYTES + _VALUE_SIZE_BYTES + _CHARACTER_SIZE_BYTES * len(record.last_reason)
         size_bytes += len(record.traceback.encode())
+        if record.owed_to:
+            size_bytes += _CHARACTER_SIZE_BYTES * sum([len(name) + 1 for name in record.owed_to])
         if count and size_bytes > size_bytes_max:
             return count
     return len(records)

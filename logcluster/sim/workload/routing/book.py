@@ -26,6 +26,8 @@ ANOMALIES: Final = {
     "routing-beyond-credit": "a consumer receives no more than its credit, and nothing after its cancellation",
     "routing-stale-route": "every broker with a current view routes by all changes that have returned",
     "routing-orphaned-queue": "an exclusive queue ends with its connection",
+    "routing-deleted-in-use": "a queue is not deleted automatically while its consumer or owner is connected",
+    "routing-starved": "a dead-letter target receives its letters while another is full",
     "routing-views-differ": "after the faults, all brokers have the same view",
     "routing-stuck": "after the faults, every operation succeeds and every queue can be emptied",
 }

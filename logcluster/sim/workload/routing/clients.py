@@ -171,3 +171,19 @@ async def subscribe(connection: Connection) -> None:
     for copy in expected:
         if not copy.is_finished:
             book.report("routing-lost", f"{copy} was confirmed, and its owner did not receive it")
+
+
+async def stay(connection: Connection) -> None:
+    """Keep an auto-delete queue and an exclusive queue until the run stops. No fault outlasts their grace periods."""
+    session, shared = connection.session, connection.shared
+    name = f"staying-{next(shared.book.numbers)}"
+    exclusive, _ = await session.declare_queue("", is_exclusive=True, arguments={})
+    await session.declare_queue(name, is_auto_delete=True, arguments={})
+    inbox, _ = await connection.consume(name, ConsumerOptions())
+    while not shared.is_stopping:
+        await connection.sleep(1_000)
+    await session.ready()
+    for queue in (exclusive, inbox.queue):
+        if connection.catalog.view.queue(queue.virtual_host, queue.name) is None:
+            shared.book.report("routing-deleted-in-use", f"{queue.name} is gone from broker {connection.broker_id}")
+    shared.ledger.count("routing.stay", "ok")

@@ -39,7 +39,7 @@ CALLER: Final = Caller(ANONYMOUS, "amqp", "simulator", "routing")
 Work = Callable[[Connection], Awaitable[None]]
 
 
-class _Unlisted:
+class Unlisted:
     """A `ClientConnection` for runs in which no operator looks at connections."""
 
     def describe(self) -> ConnectionDescription:
@@ -76,6 +76,7 @@ class RoutingWorkload:
         works: list[Work] = [*[clients.publish] * rng.randint(1, 2), *[clients.consume] * rng.randint(2, 3)]
         optional = (clients.fetch, clients.purge, clients.rebind, clients.redeclare, clients.subscribe)
         works += [work for work in optional if rng.random() < 0.7]
+        works.append(clients.stay)
         for number, work in enumerate(works):
             name = f"routing-{work.__name__}-{number}"
             self._clients[name] = self._world.driver.spawn(self._keep_connecting(name, work), name=name)
@@ -128,7 +129,7 @@ class RoutingWorkload:
         assert machine.process is not None
         process, catalog = machine.process, catalog_of(machine)
         try:
-            session = await routing.requests.open(CALLER, DEFAULT_VIRTUAL_HOST, _Unlisted())
+            session = await routing.requests.open(CALLER, DEFAULT_VIRTUAL_HOST, Unlisted())
         except LogClusterError as error:
             return self._note(error)
         connection, problem = Connection(self._shared, rng, machine.node_id, process, catalog, session), None
@@ -175,7 +176,7 @@ class RoutingWorkload:
 
     async def _drain(self, connection: Connection) -> None:
         """Consume everything that is left. Expired messages must arrive although nobody touches their queue."""
-        queues = [queue for queue in connection.catalog.view.definitions().queues if queue.owner is None]
+        queues = [queue for queue in connection.catalog.view.definitions().queues if _is_lasting(queue)]
         # A message that was published by a clock in the future expires in the future.
         consumed = [queue for queue in queues if queue.name != EXPIRING or self._has_wrong_clocks]
         for queue in consumed:
@@ -243,6 +244,10 @@ class RoutingWorkload:
             orphans: list[NamedQueue] = [one for one in catalog.view.definitions().queues if one.owner is not None]
             problems += [("routing-orphaned-queue", f"{name} lists {one.name} of {one.owner}") for one in orphans]
         return problems
+
+
+def _is_lasting(queue: NamedQueue) -> bool:
+    return queue.owner is None and not queue.is_auto_delete
 
 
 def _entries(catalog: Catalog) -> set[str]:

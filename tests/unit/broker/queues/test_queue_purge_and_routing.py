@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from support.broker.coordinator_bench import TOPIC_ID, in_virtual_time
@@ -14,7 +15,8 @@ from logcluster.broker.queues.expiry import GRACE_MS
 from logcluster.broker.queues.group_queues import CHECK_INTERVAL_MS, IDLE_MS
 from logcluster.core.metadata.config_keys import DAY_MS, INT64_MAX
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.model.errors import LeaderNotAvailable, LogClusterError, RequestTimedOut
+from logcluster.core.queues import queue_partition, routes
+from logcluster.model.errors import LeaderNotAvailable, LogClusterError, QueueFull, RequestTimedOut
 from logcluster.model.routing.messages import REPEAT
 from logcluster.record.batch import iterate_headers
 from logcluster.record.builder import build_batch
@@ -26,8 +28,12 @@ ROUTE = {"end_action": "route", "expired_action": "route", "redelivery": "plain"
 
 
 class Router:
-    def __init__(self, bench):
+    """Every letter goes to all `targets`. The attributes `letters`, `failure` and `gate` are those of the first."""
+
+    def __init__(self, bench, targets=("first",)):
+        self.targets = list(targets)
         self.letters = []
+        self.others = []
         self.repeats = []
         self.calls = 0
         self.failure = None
@@ -35,14 +41,26 @@ class Router:
         self.gate.set()
         bench.queues.route_with(self)
 
-    async def __call__(self, topic_id, letters):
+    async def address(self, topic_id, letters):
+        return [(message, list(self.targets)) for message in await self.remake(topic_id, letters)]
+
+    async def remake(self, topic_id, letters):
         assert topic_id == TOPIC_ID
+        return [message._replace(key=reason) for message, reason in letters]
+
+    async def forward(self, topic_id, target, messages):
+        return partial(self._store, target, messages) if target in self.targets else None
+
+    async def _store(self, target, messages):
+        if target != "first":
+            self.others += [message.value for message in messages]
+            return [None] * len(messages)
         self.calls += 1
         await self.gate.wait()
-        if self.failure is not None:
-            raise self.failure
-        self.letters += [(message.value, reason) for message, reason in letters]
-        self.repeats += [message.value for message, _ in letters if REPEAT in message.headers]
+        if self.failure is None:
+            self.letters += [(message.value, message.key) for message in messages]
+            self.repeats += [message.value for message in messages if REPEAT in message.headers]
+        return [self.failure] * len(messages)
 
 
 def configure(bench, ttl_ms, group="g"):
@@ -299,6 +317,70 @@ async def test_a_record_that_is_deleted_before_it_is_routed_is_finished():
         await bench.pass_time(1_000)
         assert router.letters == [(b"b", "maxlen")]
         assert (await load(bench)).core.describe().depth == 0
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+@in_virtual_time
+async def test_a_target_that_is_full_or_silent_does_not_hold_up_the_others(monkeypatch, is_silent):
+    monkeypatch.setattr(routing, "LETTERS_MAX", 3)
+    monkeypatch.setattr(queue_partition, "ROUTING_AHEAD_MAX", 4)
+    async with QueueBroker(**ROUTE) as bench:
+        configure(bench, 1)
+        router, values = Router(bench, ["first", "healthy"]), [b"%d" % number for number in range(20)]
+        router.failure = None if is_silent else QueueFull()
+        router.gate.clear() if is_silent else None
+        queue = await load(bench)
+        for value in values:
+            publish(bench, value, age_ms=5_000)
+            await bench.pass_time(100)
+        assert (router.others, queue.core.describe().depth) == (values, 20)
+        router.failure = None
+        router.gate.set()
+        await bench.pass_time(2 * routing.PAUSE_MS_MAX)
+        assert ([value for value, _ in router.letters], router.others) == (values, values)
+        assert queue.core.describe().depth == 0
+
+
+@in_virtual_time
+async def test_a_new_leader_sends_a_letter_only_to_the_targets_that_lack_it():
+    async with QueueBroker(**ROUTE) as bench:
+        router = Router(bench, ["first", "healthy"])
+        router.failure = QueueFull()
+        bench.produce(b"a", b"b")
+        await overflow(bench, 2)
+        await bench.pass_time(100)
+        bench.lead()
+        router.failure = None
+        queue = await load(bench)
+        await bench.pass_time(100)
+        assert (len(router.letters), router.others, queue.core.describe().depth) == (2, [b"a", b"b"], 0)
+
+
+@pytest.mark.parametrize(("before", "after"), [(["first"], ["new"]), (["first", "healthy"], ["healthy"])])
+@in_virtual_time
+async def test_the_letters_of_a_deleted_target_are_addressed_again_unless_another_has_them(before, after):
+    async with QueueBroker(**ROUTE) as bench:
+        router = Router(bench, before)
+        router.failure = QueueFull()
+        bench.produce(b"a", b"b")
+        await overflow(bench, 2)
+        await bench.pass_time(1_000)
+        router.targets = after
+        await bench.pass_time(routing.PAUSE_MS_MAX)
+        assert (router.others, (await load(bench)).core.describe().depth) == ([b"a", b"b"], 0)
+
+
+@in_virtual_time
+async def test_the_copies_that_are_owed_are_limited(monkeypatch):
+    monkeypatch.setattr(routing, "LETTERS_MAX", 1)
+    monkeypatch.setattr(routes, "COPIES_MAX", 2)
+    async with QueueBroker(**ROUTE) as bench:
+        router = Router(bench, ["first", "healthy"])
+        router.failure = QueueFull()
+        bench.produce(b"a", b"b", b"c")
+        await overflow(bench, 3)
+        await bench.pass_time(1_000)
+        assert router.others == [b"a", b"b"]
 
 
 # Expiry.

@@ -8,7 +8,7 @@ from support.broker.queue_broker import QueueBroker
 
 from logcluster.broker.queues import retention
 from logcluster.broker.queues.group_queues import IDLE_MS
-from logcluster.broker.queues.retention import HOLD_MS_MAX, RetentionGuard
+from logcluster.broker.queues.retention import RetentionGuard
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.queues.idleness import IDLE_MS_MAX
 from logcluster.model.errors import NotEnoughReplicas
@@ -97,16 +97,31 @@ async def test_the_policy_may_drop_what_has_expired() -> None:
 
 
 @in_virtual_time
-async def test_letters_that_cannot_be_written_hold_retention_back_for_an_hour() -> None:
+async def test_letters_that_cannot_be_written_hold_retention_back_until_they_are(monkeypatch) -> None:
+    monkeypatch.setattr(retention, "HOLD_MS_MAX", 20_000)
     async with QueueBroker() as bench, TaskScope("test") as scope:
         bench.produce(b"a")
         await bench.join()
         bench.letters.failures = [NotEnoughReplicas()] * 10_000
         kept = Retention(bench, scope)
         kept.delete(1)
-        await bench.pass_time(HOLD_MS_MAX - 10_000)
+        await bench.pass_time(3 * 20_000)
         assert kept.log_start == 0
-        await bench.pass_time(20_000)
+        bench.letters.failures = []
+        await bench.pass_time(10_000)
+        assert kept.log_start == 1 and letters(bench) == [(0, "expired")]
+
+
+@in_virtual_time
+async def test_a_worker_that_keeps_a_record_holds_retention_back_for_a_limited_time(monkeypatch) -> None:
+    monkeypatch.setattr(retention, "HOLD_MS_MAX", 20_000)
+    async with QueueBroker() as bench, TaskScope("test") as scope:
+        bench.produce(b"a")
+        await bench.join()
+        await bench.take()
+        kept = Retention(bench, scope)
+        kept.delete(1)
+        await bench.pass_time(25_000)
         assert kept.log_start == 1
 
 

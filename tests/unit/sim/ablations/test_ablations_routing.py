@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 from support.sim.ablated_seeds import proves_in_seeds
 
+from logcluster.sim.scenarios import SCENARIOS
+
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
-proves = partial(proves_in_seeds, workload="routing")
+
+def proves(name: str) -> None:
+    scenario = next((one for one in SCENARIOS.values() if one.ablation == name), None)
+    if scenario is None:
+        proves_in_seeds(name, workload="routing")
+        return
+    for seed in range(2, 6):
+        assert scenario.run(ablated=False, seed=seed) == []
+        assert scenario.expected & {finding.name for finding in scenario.run(ablated=True, seed=seed)}
 
 
 def test_an_early_confirmation_loses_messages() -> None:
@@ -38,3 +46,19 @@ def test_an_acknowledgement_that_is_confirmed_early_is_undone() -> None:
 
 def test_credit_that_ignores_sent_messages_is_exceeded() -> None:
     proves("credit-counts-sent")
+
+
+def test_without_a_grace_period_a_pause_deletes_an_auto_delete_queue() -> None:
+    proves("unused-queue-grace")
+
+
+def test_without_a_grace_period_a_pause_deletes_an_exclusive_queue() -> None:
+    proves("exclusive-queue-grace")
+
+
+def test_targets_that_share_a_position_wait_for_each_other() -> None:
+    proves("lane-per-target")
+
+
+def test_a_queue_that_expires_early_takes_its_letters_along() -> None:
+    proves("letters-before-deletion")

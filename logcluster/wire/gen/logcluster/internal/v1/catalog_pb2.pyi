@@ -365,10 +365,13 @@ class ChangeCatalogRequest(_message.Message):
     CLOUD_QUEUE_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    QUEUE_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     create_virtual_host: _builtins.str
     delete_virtual_host: _builtins.str
     leader_epoch: _builtins.int
     """The leader epoch of the sender's view. A coordinator of an earlier epoch refuses the request."""
+    queue_leader_epoch: _builtins.int
+    """Set if a queue's leader deletes it because it is unused. The request is refused if the queue has a later leader."""
     @_builtins.property
     def declare_exchange(self) -> _routing_entries_pb2.ExchangeEntry: ...
     @_builtins.property
@@ -404,13 +407,19 @@ class ChangeCatalogRequest(_message.Message):
         cloud_queue: Global___CloudQueueChange | None = ...,
         owner: _routing_entries_pb2.QueueOwner | None = ...,
         leader_epoch: _builtins.int = ...,
+        queue_leader_epoch: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "release", b"release", "unbind", b"unbind"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "unbind", b"unbind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "release", b"release", "unbind", b"unbind"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "unbind", b"unbind"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__queue_leader_epoch: _TypeAlias = _typing.Literal["queue_leader_epoch"]  # noqa: Y015
+    _WhichOneofArgType__queue_leader_epoch: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch"]  # noqa: Y015
     _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create_virtual_host", "delete_virtual_host", "declare_exchange", "delete_exchange", "declare_queue", "delete_queue", "bind", "unbind", "release", "cloud_queue"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__queue_leader_epoch) -> _WhichOneofReturnType__queue_leader_epoch | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
 Global___ChangeCatalogRequest: _TypeAlias = ChangeCatalogRequest  # noqa: Y015

@@ -129,6 +129,9 @@ class LinkOperation(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     HOLDERS_FIELD_NUMBER: _builtins.int
+    IS_FORCED_FIELD_NUMBER: _builtins.int
+    COUNTS_LETTERS_FIELD_NUMBER: _builtins.int
+    CHECKS_BROKERS_FIELD_NUMBER: _builtins.int
     kind: Global___LinkOperation.Kind.ValueType
     handle: _builtins.int
     """Identifies an attachment. Each one has a higher handle than the caller's earlier ones."""
@@ -145,6 +148,12 @@ class LinkOperation(_message.Message):
     topic_id: _builtins.bytes
     """ATTACH."""
     leader_epoch: _builtins.int
+    is_forced: _builtins.bool
+    """CLOSE: the caller is shutting down or out of contact, so the client may not have wanted to leave."""
+    counts_letters: _builtins.bool
+    """COUNT: sets `letter_count`, after a short wait for it to reach 0."""
+    checks_brokers: _builtins.bool
+    """COUNT: sets `may_have_consumers`."""
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The deliveries to settle, as parallel lists."""
@@ -169,10 +178,13 @@ class LinkOperation(_message.Message):
         topic_id: _builtins.bytes = ...,
         leader_epoch: _builtins.int = ...,
         holders: _abc.Iterable[Global___AttachedHolder] | None = ...,
+        is_forced: _builtins.bool = ...,
+        counts_letters: _builtins.bool = ...,
+        checks_brokers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "is_exclusive", b"is_exclusive", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -266,6 +278,8 @@ class LinkEvent(_message.Message):
     DOUBTFUL_OFFSET_FIELD_NUMBER: _builtins.int
     LAST_STABLE_OFFSET_FIELD_NUMBER: _builtins.int
     HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
+    LETTER_COUNT_FIELD_NUMBER: _builtins.int
+    MAY_HAVE_CONSUMERS_FIELD_NUMBER: _builtins.int
     kind: Global___LinkEvent.Kind.ValueType
     handle: _builtins.int
     sequence: _builtins.int
@@ -279,6 +293,10 @@ class LinkEvent(_message.Message):
     last_stable_offset: _builtins.int
     """COUNT: the messages between these offsets are behind an open transaction, and are not counted."""
     high_watermark: _builtins.int
+    letter_count: _builtins.int
+    """COUNT: the messages that wait to be dead-lettered."""
+    may_have_consumers: _builtins.bool
+    """COUNT: a broker that does not respond may have consumers that are not counted."""
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
@@ -303,10 +321,12 @@ class LinkEvent(_message.Message):
         doubtful_offset: _builtins.int = ...,
         last_stable_offset: _builtins.int = ...,
         high_watermark: _builtins.int = ...,
+        letter_count: _builtins.int = ...,
+        may_have_consumers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "consumer_count", b"consumer_count", "doubtful_offset", b"doubtful_offset", "error", b"error", "handle", b"handle", "hands", b"hands", "high_watermark", b"high_watermark", "holder_id", b"holder_id", "kind", b"kind", "last_stable_offset", b"last_stable_offset", "ready_count", b"ready_count", "sequence", b"sequence", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "consumer_count", b"consumer_count", "doubtful_offset", b"doubtful_offset", "error", b"error", "handle", b"handle", "hands", b"hands", "high_watermark", b"high_watermark", "holder_id", b"holder_id", "kind", b"kind", "last_stable_offset", b"last_stable_offset", "letter_count", b"letter_count", "may_have_consumers", b"may_have_consumers", "ready_count", b"ready_count", "sequence", b"sequence", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -487,6 +487,7 @@ class QueueRecordValue(_message.Message):
     TRACEBACK_FIELD_NUMBER: _builtins.int
     PRIORITY_FIELD_NUMBER: _builtins.int
     LEASE_FIELD_NUMBER: _builtins.int
+    OWED_TO_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
     delivery_count: _builtins.int
     failure_count: _builtins.int
@@ -522,6 +523,12 @@ class QueueRecordValue(_message.Message):
     def lease(self) -> Global___LeaseValue:
         """Set while the record is leased. Requires feature level 3."""
 
+    @_builtins.property
+    def owed_to(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The queues that lack a routed record which others have stored. Release 0.13.0 ignores this field, and routes the
+        record to all of them again.
+        """
+
     def __init__(
         self,
         *,
@@ -543,10 +550,11 @@ class QueueRecordValue(_message.Message):
         traceback: _builtins.str = ...,
         priority: _builtins.int = ...,
         lease: Global___LeaseValue | None = ...,
+        owed_to: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "key_hash", b"key_hash", "last_reason", b"last_reason", "lease", b"lease", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "priority", b"priority", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "traceback", b"traceback", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "key_hash", b"key_hash", "last_reason", b"last_reason", "lease", b"lease", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "owed_to", b"owed_to", "priority", b"priority", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "traceback", b"traceback", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,93 @@
+"""The ended records that wait for the router. Each target has its own lane, so that none waits for another."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+COPIES_MAX: Final = 500_000
+"""No more records are addressed while so many copies are owed."""
+
+
+class Routes:
+    """The records that wait for the router, and the targets that still lack their copies.
+
+    Attributes:
+        unaddressed: the records whose targets are not known yet, in the order in which they ended.
+        lanes: the records that each target lacks, in the same order. No lane is empty.
+    """
+
+    __slots__ = ("_copy_count", "_owed", "_served", "lanes", "unaddressed")
+
+    def __init__(self) -> None:
+        self.unaddressed: OrderedDict[int, None] = OrderedDict()
+        self.lanes: dict[str, OrderedDict[int, None]] = {}
+        self._owed: dict[int, list[str]] = {}
+        self._served: set[int] = set()
+        self._copy_count = 0
+
+    def __len__(self) -> int:
+        return len(self.unaddressed) + len(self._owed)
+
+    def __contains__(self, offset: int) -> bool:
+        return offset in self.unaddressed or offset in self._owed
+
+    def __iter__(self) -> Iterator[int]:
+        return chain(self._owed, self.unaddressed)
+
+    @property
+    def may_address(self) -> bool:
+        """Whether there are records to address, and room for their copies."""
+        return bool(self.unaddressed) and self._copy_count < COPIES_MAX
+
+    def add(self, offset: int, owed_to: Sequence[str] = ()) -> None:
+        """Add a record. `owed_to` has its remaining targets if a former leader has served the others."""
+        self.unaddressed[offset] = None
+        if owed_to:
+            self.address(offset, owed_to)
+            self._served.add(offset)
+
+    def address(self, offset: int, targets: Sequence[str]) -> None:
+        """Put an unaddressed record into the lanes of its targets, of which there must be at least one."""
+        del self.unaddressed[offset]
+        self._owed[offset] = list(targets)
+        self._copy_count += len(targets)
+        for target in targets:
+            if target not in self.lanes:
+                self.lanes[target] = OrderedDict()
+            self.lanes[target][offset] = None
+
+    def settle(self, offset: int, target: str, *, is_stored: bool) -> Sequence[str] | None:
+        """A target has stored its copy, or no longer exists. Return the remaining targets; None if nothing changes.
+
+        A record that has lost all its targets before any stored it is addressed again, and also returns None.
+        """
+        if offset not in self.lanes.get(target, ()):
+            return None
+        self._leave(offset, target)
+        remaining = self._owed[offset]
+        remaining.remove(target)
+        if is_stored:
+            self._served.add(offset)
+        if offset in self._served:
+            return remaining
+        if not remaining:
+            del self._owed[offset]
+            self.unaddressed[offset] = None
+        return None
+
+    def discard(self, offset: int) -> None:
+        """Forget a record, if it is here."""
+        self.unaddressed.pop(offset, None)
+        self._served.discard(offset)
+        for target in self._owed.pop(offset, ()):
+            self._leave(offset, target)
+
+    def _leave(self, offset: int, target: str) -> None:
+        lane = self.lanes[target]
+        del lane[offset]
+        self._copy_count -= 1
+        if not lane:
+            del self.lanes[target]
