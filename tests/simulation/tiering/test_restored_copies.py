@@ -1,9 +1,13 @@
 """A cluster starts from a copy of all its disks, after the original has gone on using the store."""
 
-from contextlib import nullcontext
-
 import pytest
-from support.sim.backups import log_of
+from support.sim.restored_copies import (
+    delete_below,
+    keeps_a_single_later_upload,
+    keeps_what_only_its_disks_have,
+    readable,
+    write,
+)
 from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.broker.tiering import upload, writer
@@ -16,22 +20,6 @@ def small_limits(monkeypatch):
     monkeypatch.setattr(writer, "SWEEP_DELAY_MS", 500)
     for module in (manifest, upload):
         monkeypatch.setattr(module, "PAGE_SEGMENTS", 4)
-
-
-async def write(cluster, records):
-    await cluster.send(records)
-    await cluster.wait(lambda: cluster.leader.remote.end_offset >= cluster.leader.high_watermark - 3, "the uploads")
-    await cluster.world.sleep_ms(2_000)
-
-
-async def readable(cluster):
-    await cluster.world.sleep_ms(2_000)
-    return [record[3] for record in (await log_of(cluster.client, "t"))[2]]
-
-
-async def delete_below(cluster, offset):
-    await cluster.client.admin.delete_records({("t", 0): offset})
-    await cluster.world.sleep_ms(2_000)
 
 
 @pytest.mark.parametrize(("brokers", "later_count"), [(1, 3), pytest.param(3, 15, marks=pytest.mark.medium)])
@@ -70,41 +58,12 @@ def test_a_copy_starts_after_the_records_that_are_gone_from_the_store(deleted_of
     play_tiered(script)
 
 
-@pytest.mark.parametrize("ablation", [None, "tiering-manifest-before-trim"])
-def test_a_copy_uploads_again_what_only_its_disks_still_have(ablation):
-    async def script(cluster):
-        await cluster.create({"local.retention.bytes": -1, "local.retention.ms": 15_000})
-        await write(cluster, values(28))
-        copy = await cluster.copy_disks()
-        await delete_below(cluster, 6)
-        await cluster.world.sleep_ms(15_000)
-        await cluster.restore_disks(copy)
-        await cluster.wait(lambda: cluster.leader.log.log_start_offset >= 27)
-        return await readable(cluster)
-
-    with ablations.apply(ablation) if ablation else nullcontext():
-        assert (play_tiered(script) == values(28)) == (ablation is None)
+def test_a_copy_uploads_again_what_only_its_disks_still_have():
+    assert play_tiered(keeps_what_only_its_disks_have)
 
 
-@pytest.mark.parametrize("ablation", [None, "tiering-other-history-kept", "tiering-revision-before-objects"])
-def test_a_copy_without_a_manifest_keeps_a_single_later_upload(ablation):
-    async def script(cluster):
-        await cluster.create()
-        await write(cluster, values(4))
-        await delete_below(cluster, 4)
-        copy = await cluster.copy_disks()
-        await write(cluster, values(4, 4))
-        objects = set(cluster.objects())
-        await cluster.restore_disks(copy)
-        await write(cluster, values(6, 100))
-        if ablation is None:
-            await cluster.client.admin.delete_topic("t")
-            await cluster.world.sleep_ms(2_000)
-            assert set(cluster.objects()) == objects | set(cluster.objects("kept"))
-        return bool(objects) and objects <= set(cluster.objects())
-
-    with ablations.apply(ablation) if ablation else nullcontext():
-        assert play_tiered(script) == (ablation is None)
+def test_a_copy_without_a_manifest_keeps_a_single_later_upload():
+    assert play_tiered(keeps_a_single_later_upload)
 
 
 def test_a_copy_finds_the_manifest_of_a_release_that_wrote_the_very_next_revision():

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 from support.sim import ablations_support
 from support.sim.ablated_seeds import proves_in_seeds
+from support.sim.restored_copies import keeps_a_single_later_upload, keeps_what_only_its_disks_have
 from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.broker.replication.reads import read_batches
@@ -70,6 +71,18 @@ def test_failed_uploads_remain_without_a_sweep() -> None:
 
 def test_a_deleted_topic_leaves_objects_unless_they_are_swept() -> None:
     proves("tiering-deleted-topics")
+
+
+def test_a_restored_cluster_that_ignores_markers_sweeps_the_later_uploads() -> None:
+    ablations_support.proves("tiering-other-history-kept", lambda: play_tiered(keeps_a_single_later_upload))
+
+
+def test_an_upload_for_the_very_next_revision_looks_like_garbage_to_a_copy() -> None:
+    ablations_support.proves("tiering-revision-before-objects", lambda: play_tiered(keeps_a_single_later_upload))
+
+
+def test_a_restored_cluster_that_trims_at_once_deletes_the_last_copy_of_records() -> None:
+    ablations_support.proves("tiering-manifest-before-trim", lambda: play_tiered(keeps_what_only_its_disks_have))
 
 
 def test_a_leader_that_does_not_ask_trims_for_replicas_without_the_store() -> None:
