@@ -25,7 +25,7 @@ def play_with_topic(script):
         await client.admin.create_topic("t", partitions=2)
         return await script(world, client, client.admin.schedules)
 
-    return play(prepared, settings=settings(3))
+    return play(prepared, settings={**settings(3), "node.clock_jump_grace_ms": 0})
 
 
 async def occurrences(client, topic="t"):

@@ -42,6 +42,7 @@ SETTINGS = {
     "broker.leader_rebalance_interval_ms": 200,
     "broker.session_timeout_ms": HOUR_MS,  # no broker is fenced for standing still
     "data.checkpoint_interval_ms": 1_000,
+    "node.clock_jump_grace_ms": 1,  # the clocks jump on purpose
     "data.segment_bytes_max": SEGMENT_BYTES,
     "data.tail_cache_bytes_max": 0,
     "quorum.snapshot_interval_entries": SNAPSHOT_ENTRIES,
