@@ -33,6 +33,13 @@ class BackupStateServicer(backup_state_pb2_grpc.BackupStateServiceServicer):
         )
         return pb.KeepCutResponse(overtaken=[compacted[partition] for partition in overtaken])
 
+    async def HoldRecords(  # noqa: N802
+        self, request: pb.HoldRecordsRequest, context: Context
+    ) -> pb.HoldRecordsResponse:
+        offsets = None if request.holds_all else {_partition(item): item.start_offset for item in request.partitions}
+        self._requests.hold_records(caller_of(context), request.hold_id, offsets)
+        return pb.HoldRecordsResponse()
+
     async def HoldCoordinators(  # noqa: N802
         self, request: pb.HoldCoordinatorsRequest, context: Context
     ) -> pb.HoldCoordinatorsResponse:

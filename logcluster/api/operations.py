@@ -127,6 +127,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ExportCloudQueues": Operation.ALTER_CLUSTER,
         "ClearState": Operation.ALTER_CLUSTER,
         "FindDeletedTopics": Operation.ALTER_CLUSTER,
+        "HoldRecords": Operation.ALTER_CLUSTER,
         "ImportCloudQueue": Operation.ALTER_CLUSTER,
     },
     "logcluster.internal.v1.NodeService": {

@@ -87,7 +87,9 @@ class Queues(Component):
             turns=context.turns,
             on_fault=context.on_fault,
         )
-        self.supervisors = Supervisors(self.host, on_deleted=context.replicas.note_trimmed)
+        self.supervisors = Supervisors(
+            self.host, on_deleted=context.replicas.note_trimmed, unheld_offset=context.replicas.unheld_offset
+        )
         context.replicas.hosted.on_leadership = self.supervisors.on_leadership
         self.everywhere = AllQueues(context.channels, image=context.image)
         self._scope = TaskScope("queues", on_fault=context.on_fault)

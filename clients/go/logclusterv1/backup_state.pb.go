@@ -276,6 +276,106 @@ func (x *KeepCutResponse) GetOvertaken() []*CutPartition {
 	return nil
 }
 
+// A request that holds nothing ends the hold.
+type HoldRecordsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 16 random bytes that identify the backup or the standby's follower.
+	HoldId []byte `protobuf:"bytes,1,opt,name=hold_id,json=holdId,proto3" json:"hold_id,omitempty"`
+	// Hold the records of all partitions, because the cut is not known yet.
+	HoldsAll bool `protobuf:"varint,2,opt,name=holds_all,json=holdsAll,proto3" json:"holds_all,omitempty"`
+	// Hold the records of these partitions, each from its `start_offset` on.
+	Partitions    []*CutPartition `protobuf:"bytes,3,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldRecordsRequest) Reset() {
+	*x = HoldRecordsRequest{}
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldRecordsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldRecordsRequest) ProtoMessage() {}
+
+func (x *HoldRecordsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldRecordsRequest.ProtoReflect.Descriptor instead.
+func (*HoldRecordsRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *HoldRecordsRequest) GetHoldId() []byte {
+	if x != nil {
+		return x.HoldId
+	}
+	return nil
+}
+
+func (x *HoldRecordsRequest) GetHoldsAll() bool {
+	if x != nil {
+		return x.HoldsAll
+	}
+	return false
+}
+
+func (x *HoldRecordsRequest) GetPartitions() []*CutPartition {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+type HoldRecordsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldRecordsResponse) Reset() {
+	*x = HoldRecordsResponse{}
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldRecordsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldRecordsResponse) ProtoMessage() {}
+
+func (x *HoldRecordsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldRecordsResponse.ProtoReflect.Descriptor instead.
+func (*HoldRecordsResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{5}
+}
+
 type HoldCoordinatorsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attempt *CutAttempt            `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -287,7 +387,7 @@ type HoldCoordinatorsRequest struct {
 
 func (x *HoldCoordinatorsRequest) Reset() {
 	*x = HoldCoordinatorsRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[4]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -299,7 +399,7 @@ func (x *HoldCoordinatorsRequest) String() string {
 func (*HoldCoordinatorsRequest) ProtoMessage() {}
 
 func (x *HoldCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[4]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -312,7 +412,7 @@ func (x *HoldCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*HoldCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{4}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HoldCoordinatorsRequest) GetAttempt() *CutAttempt {
@@ -337,7 +437,7 @@ type HoldCoordinatorsResponse struct {
 
 func (x *HoldCoordinatorsResponse) Reset() {
 	*x = HoldCoordinatorsResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[5]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +449,7 @@ func (x *HoldCoordinatorsResponse) String() string {
 func (*HoldCoordinatorsResponse) ProtoMessage() {}
 
 func (x *HoldCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[5]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +462,7 @@ func (x *HoldCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*HoldCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{7}
 }
 
 type MarkPartitionsRequest struct {
@@ -374,7 +474,7 @@ type MarkPartitionsRequest struct {
 
 func (x *MarkPartitionsRequest) Reset() {
 	*x = MarkPartitionsRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[6]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +486,7 @@ func (x *MarkPartitionsRequest) String() string {
 func (*MarkPartitionsRequest) ProtoMessage() {}
 
 func (x *MarkPartitionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[6]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +499,7 @@ func (x *MarkPartitionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkPartitionsRequest.ProtoReflect.Descriptor instead.
 func (*MarkPartitionsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{6}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MarkPartitionsRequest) GetAttempt() *CutAttempt {
@@ -417,7 +517,7 @@ type MarkPartitionsResponse struct {
 
 func (x *MarkPartitionsResponse) Reset() {
 	*x = MarkPartitionsResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[7]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +529,7 @@ func (x *MarkPartitionsResponse) String() string {
 func (*MarkPartitionsResponse) ProtoMessage() {}
 
 func (x *MarkPartitionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[7]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +542,7 @@ func (x *MarkPartitionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkPartitionsResponse.ProtoReflect.Descriptor instead.
 func (*MarkPartitionsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{7}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{9}
 }
 
 type ReleaseCoordinatorsRequest struct {
@@ -454,7 +554,7 @@ type ReleaseCoordinatorsRequest struct {
 
 func (x *ReleaseCoordinatorsRequest) Reset() {
 	*x = ReleaseCoordinatorsRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[8]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +566,7 @@ func (x *ReleaseCoordinatorsRequest) String() string {
 func (*ReleaseCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ReleaseCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[8]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +579,7 @@ func (x *ReleaseCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{8}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReleaseCoordinatorsRequest) GetAttempt() *CutAttempt {
@@ -503,7 +603,7 @@ type ReleaseCoordinatorsResponse struct {
 
 func (x *ReleaseCoordinatorsResponse) Reset() {
 	*x = ReleaseCoordinatorsResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[9]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -515,7 +615,7 @@ func (x *ReleaseCoordinatorsResponse) String() string {
 func (*ReleaseCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ReleaseCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[9]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -528,7 +628,7 @@ func (x *ReleaseCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{9}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReleaseCoordinatorsResponse) GetPartitions() []*CutPartition {
@@ -563,7 +663,7 @@ type ReadCutMetadataRequest struct {
 
 func (x *ReadCutMetadataRequest) Reset() {
 	*x = ReadCutMetadataRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[10]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +675,7 @@ func (x *ReadCutMetadataRequest) String() string {
 func (*ReadCutMetadataRequest) ProtoMessage() {}
 
 func (x *ReadCutMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[10]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +688,7 @@ func (x *ReadCutMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadCutMetadataRequest.ProtoReflect.Descriptor instead.
 func (*ReadCutMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{10}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReadCutMetadataRequest) GetAttempt() *CutAttempt {
@@ -615,7 +715,7 @@ type ReadCutMetadataResponse struct {
 
 func (x *ReadCutMetadataResponse) Reset() {
 	*x = ReadCutMetadataResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[11]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +727,7 @@ func (x *ReadCutMetadataResponse) String() string {
 func (*ReadCutMetadataResponse) ProtoMessage() {}
 
 func (x *ReadCutMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[11]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +740,7 @@ func (x *ReadCutMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadCutMetadataResponse.ProtoReflect.Descriptor instead.
 func (*ReadCutMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{11}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadCutMetadataResponse) GetRecords() []byte {
@@ -661,7 +761,7 @@ type StateRecord struct {
 
 func (x *StateRecord) Reset() {
 	*x = StateRecord{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[12]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -673,7 +773,7 @@ func (x *StateRecord) String() string {
 func (*StateRecord) ProtoMessage() {}
 
 func (x *StateRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[12]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -686,7 +786,7 @@ func (x *StateRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateRecord.ProtoReflect.Descriptor instead.
 func (*StateRecord) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{12}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StateRecord) GetKey() []byte {
@@ -719,7 +819,7 @@ type ReadCutStateRequest struct {
 
 func (x *ReadCutStateRequest) Reset() {
 	*x = ReadCutStateRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[13]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +831,7 @@ func (x *ReadCutStateRequest) String() string {
 func (*ReadCutStateRequest) ProtoMessage() {}
 
 func (x *ReadCutStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[13]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +844,7 @@ func (x *ReadCutStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadCutStateRequest.ProtoReflect.Descriptor instead.
 func (*ReadCutStateRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{13}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadCutStateRequest) GetAttempt() *CutAttempt {
@@ -794,7 +894,7 @@ type ReadCutStateResponse struct {
 
 func (x *ReadCutStateResponse) Reset() {
 	*x = ReadCutStateResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[14]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +906,7 @@ func (x *ReadCutStateResponse) String() string {
 func (*ReadCutStateResponse) ProtoMessage() {}
 
 func (x *ReadCutStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[14]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +919,7 @@ func (x *ReadCutStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadCutStateResponse.ProtoReflect.Descriptor instead.
 func (*ReadCutStateResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{14}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReadCutStateResponse) GetRecords() []*StateRecord {
@@ -846,7 +946,7 @@ type EndCutRequest struct {
 
 func (x *EndCutRequest) Reset() {
 	*x = EndCutRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[15]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -858,7 +958,7 @@ func (x *EndCutRequest) String() string {
 func (*EndCutRequest) ProtoMessage() {}
 
 func (x *EndCutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[15]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -871,7 +971,7 @@ func (x *EndCutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndCutRequest.ProtoReflect.Descriptor instead.
 func (*EndCutRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{15}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EndCutRequest) GetAttempt() *CutAttempt {
@@ -896,7 +996,7 @@ type EndCutResponse struct {
 
 func (x *EndCutResponse) Reset() {
 	*x = EndCutResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[16]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -908,7 +1008,7 @@ func (x *EndCutResponse) String() string {
 func (*EndCutResponse) ProtoMessage() {}
 
 func (x *EndCutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[16]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -921,7 +1021,7 @@ func (x *EndCutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndCutResponse.ProtoReflect.Descriptor instead.
 func (*EndCutResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{16}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{18}
 }
 
 // Records of one group, queue, timeline or prepared transaction.
@@ -934,7 +1034,7 @@ type StateEntity struct {
 
 func (x *StateEntity) Reset() {
 	*x = StateEntity{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[17]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +1046,7 @@ func (x *StateEntity) String() string {
 func (*StateEntity) ProtoMessage() {}
 
 func (x *StateEntity) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[17]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1059,7 @@ func (x *StateEntity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateEntity.ProtoReflect.Descriptor instead.
 func (*StateEntity) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{17}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StateEntity) GetRecords() []*StateRecord {
@@ -985,7 +1085,7 @@ type ImportStateRequest struct {
 
 func (x *ImportStateRequest) Reset() {
 	*x = ImportStateRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[18]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1097,7 @@ func (x *ImportStateRequest) String() string {
 func (*ImportStateRequest) ProtoMessage() {}
 
 func (x *ImportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[18]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1110,7 @@ func (x *ImportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportStateRequest.ProtoReflect.Descriptor instead.
 func (*ImportStateRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{18}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ImportStateRequest) GetTopic() string {
@@ -1049,7 +1149,7 @@ type ClearStateRequest struct {
 
 func (x *ClearStateRequest) Reset() {
 	*x = ClearStateRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[19]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1161,7 @@ func (x *ClearStateRequest) String() string {
 func (*ClearStateRequest) ProtoMessage() {}
 
 func (x *ClearStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[19]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1174,7 @@ func (x *ClearStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStateRequest.ProtoReflect.Descriptor instead.
 func (*ClearStateRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{19}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ClearStateRequest) GetTopic() string {
@@ -1106,7 +1206,7 @@ type ClearStateResponse struct {
 
 func (x *ClearStateResponse) Reset() {
 	*x = ClearStateResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[20]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1218,7 @@ func (x *ClearStateResponse) String() string {
 func (*ClearStateResponse) ProtoMessage() {}
 
 func (x *ClearStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[20]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1231,7 @@ func (x *ClearStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStateResponse.ProtoReflect.Descriptor instead.
 func (*ClearStateResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{20}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{22}
 }
 
 type FindDeletedTopicsRequest struct {
@@ -1143,7 +1243,7 @@ type FindDeletedTopicsRequest struct {
 
 func (x *FindDeletedTopicsRequest) Reset() {
 	*x = FindDeletedTopicsRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[21]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1255,7 @@ func (x *FindDeletedTopicsRequest) String() string {
 func (*FindDeletedTopicsRequest) ProtoMessage() {}
 
 func (x *FindDeletedTopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[21]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1268,7 @@ func (x *FindDeletedTopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindDeletedTopicsRequest.ProtoReflect.Descriptor instead.
 func (*FindDeletedTopicsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{21}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FindDeletedTopicsRequest) GetTopicIds() [][]byte {
@@ -1187,7 +1287,7 @@ type FindDeletedTopicsResponse struct {
 
 func (x *FindDeletedTopicsResponse) Reset() {
 	*x = FindDeletedTopicsResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[22]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1299,7 @@ func (x *FindDeletedTopicsResponse) String() string {
 func (*FindDeletedTopicsResponse) ProtoMessage() {}
 
 func (x *FindDeletedTopicsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[22]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1312,7 @@ func (x *FindDeletedTopicsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindDeletedTopicsResponse.ProtoReflect.Descriptor instead.
 func (*FindDeletedTopicsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{22}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FindDeletedTopicsResponse) GetTopicIds() [][]byte {
@@ -1232,7 +1332,7 @@ type ImportStateResponse struct {
 
 func (x *ImportStateResponse) Reset() {
 	*x = ImportStateResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[23]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1344,7 @@ func (x *ImportStateResponse) String() string {
 func (*ImportStateResponse) ProtoMessage() {}
 
 func (x *ImportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[23]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1357,7 @@ func (x *ImportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportStateResponse.ProtoReflect.Descriptor instead.
 func (*ImportStateResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{23}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ImportStateResponse) GetResults() []*ImportStateResult {
@@ -1278,7 +1378,7 @@ type ImportStateResult struct {
 
 func (x *ImportStateResult) Reset() {
 	*x = ImportStateResult{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[24]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1290,7 +1390,7 @@ func (x *ImportStateResult) String() string {
 func (*ImportStateResult) ProtoMessage() {}
 
 func (x *ImportStateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[24]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1303,7 +1403,7 @@ func (x *ImportStateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportStateResult.ProtoReflect.Descriptor instead.
 func (*ImportStateResult) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{24}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ImportStateResult) GetError() *ErrorDetail {
@@ -1330,7 +1430,7 @@ type ExportCloudQueuesRequest struct {
 
 func (x *ExportCloudQueuesRequest) Reset() {
 	*x = ExportCloudQueuesRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[25]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1442,7 @@ func (x *ExportCloudQueuesRequest) String() string {
 func (*ExportCloudQueuesRequest) ProtoMessage() {}
 
 func (x *ExportCloudQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[25]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1455,7 @@ func (x *ExportCloudQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCloudQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ExportCloudQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{25}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ExportCloudQueuesRequest) GetAfterName() string {
@@ -1375,7 +1475,7 @@ type ExportCloudQueuesResponse struct {
 
 func (x *ExportCloudQueuesResponse) Reset() {
 	*x = ExportCloudQueuesResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[26]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1487,7 @@ func (x *ExportCloudQueuesResponse) String() string {
 func (*ExportCloudQueuesResponse) ProtoMessage() {}
 
 func (x *ExportCloudQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[26]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1500,7 @@ func (x *ExportCloudQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCloudQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ExportCloudQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{26}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExportCloudQueuesResponse) GetQueues() []*CloudQueueDefinition {
@@ -1422,7 +1522,7 @@ type ImportCloudQueueRequest struct {
 
 func (x *ImportCloudQueueRequest) Reset() {
 	*x = ImportCloudQueueRequest{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[27]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1534,7 @@ func (x *ImportCloudQueueRequest) String() string {
 func (*ImportCloudQueueRequest) ProtoMessage() {}
 
 func (x *ImportCloudQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[27]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1547,7 @@ func (x *ImportCloudQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportCloudQueueRequest.ProtoReflect.Descriptor instead.
 func (*ImportCloudQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{27}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ImportCloudQueueRequest) GetQueue() *CloudQueueDefinition {
@@ -1472,7 +1572,7 @@ type ImportCloudQueueResponse struct {
 
 func (x *ImportCloudQueueResponse) Reset() {
 	*x = ImportCloudQueueResponse{}
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[28]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1584,7 @@ func (x *ImportCloudQueueResponse) String() string {
 func (*ImportCloudQueueResponse) ProtoMessage() {}
 
 func (x *ImportCloudQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_backup_state_proto_msgTypes[28]
+	mi := &file_logcluster_v1_backup_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1597,7 @@ func (x *ImportCloudQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportCloudQueueResponse.ProtoReflect.Descriptor instead.
 func (*ImportCloudQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_backup_state_proto_rawDescGZIP(), []int{30}
 }
 
 var File_logcluster_v1_backup_state_proto protoreflect.FileDescriptor
@@ -1523,7 +1623,14 @@ const file_logcluster_v1_backup_state_proto_rawDesc = "" +
 	"\tcompacted\x18\x04 \x03(\v2\x1b.logcluster.v1.CutPartitionR\tcompacted\x12!\n" +
 	"\fis_exporting\x18\x05 \x01(\bR\visExporting\"L\n" +
 	"\x0fKeepCutResponse\x129\n" +
-	"\tovertaken\x18\x01 \x03(\v2\x1b.logcluster.v1.CutPartitionR\tovertaken\"g\n" +
+	"\tovertaken\x18\x01 \x03(\v2\x1b.logcluster.v1.CutPartitionR\tovertaken\"\x87\x01\n" +
+	"\x12HoldRecordsRequest\x12\x17\n" +
+	"\ahold_id\x18\x01 \x01(\fR\x06holdId\x12\x1b\n" +
+	"\tholds_all\x18\x02 \x01(\bR\bholdsAll\x12;\n" +
+	"\n" +
+	"partitions\x18\x03 \x03(\v2\x1b.logcluster.v1.CutPartitionR\n" +
+	"partitions\"\x15\n" +
+	"\x13HoldRecordsResponse\"g\n" +
 	"\x17HoldCoordinatorsRequest\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.logcluster.v1.CutAttemptR\aattempt\x12\x17\n" +
 	"\ahold_ms\x18\x02 \x01(\x05R\x06holdMs\"\x1a\n" +
@@ -1590,9 +1697,10 @@ const file_logcluster_v1_backup_state_proto_rawDesc = "" +
 	"\x17ImportCloudQueueRequest\x129\n" +
 	"\x05queue\x18\x01 \x01(\v2#.logcluster.v1.CloudQueueDefinitionR\x05queue\x12%\n" +
 	"\x0estandby_source\x18\x02 \x01(\tR\rstandbySource\"\x1a\n" +
-	"\x18ImportCloudQueueResponse2\xf0\b\n" +
+	"\x18ImportCloudQueueResponse2\xc6\t\n" +
 	"\x12BackupStateService\x12H\n" +
-	"\aKeepCut\x12\x1d.logcluster.v1.KeepCutRequest\x1a\x1e.logcluster.v1.KeepCutResponse\x12c\n" +
+	"\aKeepCut\x12\x1d.logcluster.v1.KeepCutRequest\x1a\x1e.logcluster.v1.KeepCutResponse\x12T\n" +
+	"\vHoldRecords\x12!.logcluster.v1.HoldRecordsRequest\x1a\".logcluster.v1.HoldRecordsResponse\x12c\n" +
 	"\x10HoldCoordinators\x12&.logcluster.v1.HoldCoordinatorsRequest\x1a'.logcluster.v1.HoldCoordinatorsResponse\x12]\n" +
 	"\x0eMarkPartitions\x12$.logcluster.v1.MarkPartitionsRequest\x1a%.logcluster.v1.MarkPartitionsResponse\x12l\n" +
 	"\x13ReleaseCoordinators\x12).logcluster.v1.ReleaseCoordinatorsRequest\x1a*.logcluster.v1.ReleaseCoordinatorsResponse\x12`\n" +
@@ -1619,86 +1727,91 @@ func file_logcluster_v1_backup_state_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_backup_state_proto_rawDescData
 }
 
-var file_logcluster_v1_backup_state_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_logcluster_v1_backup_state_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_logcluster_v1_backup_state_proto_goTypes = []any{
 	(*CutAttempt)(nil),                  // 0: logcluster.v1.CutAttempt
 	(*CutPartition)(nil),                // 1: logcluster.v1.CutPartition
 	(*KeepCutRequest)(nil),              // 2: logcluster.v1.KeepCutRequest
 	(*KeepCutResponse)(nil),             // 3: logcluster.v1.KeepCutResponse
-	(*HoldCoordinatorsRequest)(nil),     // 4: logcluster.v1.HoldCoordinatorsRequest
-	(*HoldCoordinatorsResponse)(nil),    // 5: logcluster.v1.HoldCoordinatorsResponse
-	(*MarkPartitionsRequest)(nil),       // 6: logcluster.v1.MarkPartitionsRequest
-	(*MarkPartitionsResponse)(nil),      // 7: logcluster.v1.MarkPartitionsResponse
-	(*ReleaseCoordinatorsRequest)(nil),  // 8: logcluster.v1.ReleaseCoordinatorsRequest
-	(*ReleaseCoordinatorsResponse)(nil), // 9: logcluster.v1.ReleaseCoordinatorsResponse
-	(*ReadCutMetadataRequest)(nil),      // 10: logcluster.v1.ReadCutMetadataRequest
-	(*ReadCutMetadataResponse)(nil),     // 11: logcluster.v1.ReadCutMetadataResponse
-	(*StateRecord)(nil),                 // 12: logcluster.v1.StateRecord
-	(*ReadCutStateRequest)(nil),         // 13: logcluster.v1.ReadCutStateRequest
-	(*ReadCutStateResponse)(nil),        // 14: logcluster.v1.ReadCutStateResponse
-	(*EndCutRequest)(nil),               // 15: logcluster.v1.EndCutRequest
-	(*EndCutResponse)(nil),              // 16: logcluster.v1.EndCutResponse
-	(*StateEntity)(nil),                 // 17: logcluster.v1.StateEntity
-	(*ImportStateRequest)(nil),          // 18: logcluster.v1.ImportStateRequest
-	(*ClearStateRequest)(nil),           // 19: logcluster.v1.ClearStateRequest
-	(*ClearStateResponse)(nil),          // 20: logcluster.v1.ClearStateResponse
-	(*FindDeletedTopicsRequest)(nil),    // 21: logcluster.v1.FindDeletedTopicsRequest
-	(*FindDeletedTopicsResponse)(nil),   // 22: logcluster.v1.FindDeletedTopicsResponse
-	(*ImportStateResponse)(nil),         // 23: logcluster.v1.ImportStateResponse
-	(*ImportStateResult)(nil),           // 24: logcluster.v1.ImportStateResult
-	(*ExportCloudQueuesRequest)(nil),    // 25: logcluster.v1.ExportCloudQueuesRequest
-	(*ExportCloudQueuesResponse)(nil),   // 26: logcluster.v1.ExportCloudQueuesResponse
-	(*ImportCloudQueueRequest)(nil),     // 27: logcluster.v1.ImportCloudQueueRequest
-	(*ImportCloudQueueResponse)(nil),    // 28: logcluster.v1.ImportCloudQueueResponse
-	(*ErrorDetail)(nil),                 // 29: logcluster.v1.ErrorDetail
-	(*CloudQueueDefinition)(nil),        // 30: logcluster.v1.CloudQueueDefinition
+	(*HoldRecordsRequest)(nil),          // 4: logcluster.v1.HoldRecordsRequest
+	(*HoldRecordsResponse)(nil),         // 5: logcluster.v1.HoldRecordsResponse
+	(*HoldCoordinatorsRequest)(nil),     // 6: logcluster.v1.HoldCoordinatorsRequest
+	(*HoldCoordinatorsResponse)(nil),    // 7: logcluster.v1.HoldCoordinatorsResponse
+	(*MarkPartitionsRequest)(nil),       // 8: logcluster.v1.MarkPartitionsRequest
+	(*MarkPartitionsResponse)(nil),      // 9: logcluster.v1.MarkPartitionsResponse
+	(*ReleaseCoordinatorsRequest)(nil),  // 10: logcluster.v1.ReleaseCoordinatorsRequest
+	(*ReleaseCoordinatorsResponse)(nil), // 11: logcluster.v1.ReleaseCoordinatorsResponse
+	(*ReadCutMetadataRequest)(nil),      // 12: logcluster.v1.ReadCutMetadataRequest
+	(*ReadCutMetadataResponse)(nil),     // 13: logcluster.v1.ReadCutMetadataResponse
+	(*StateRecord)(nil),                 // 14: logcluster.v1.StateRecord
+	(*ReadCutStateRequest)(nil),         // 15: logcluster.v1.ReadCutStateRequest
+	(*ReadCutStateResponse)(nil),        // 16: logcluster.v1.ReadCutStateResponse
+	(*EndCutRequest)(nil),               // 17: logcluster.v1.EndCutRequest
+	(*EndCutResponse)(nil),              // 18: logcluster.v1.EndCutResponse
+	(*StateEntity)(nil),                 // 19: logcluster.v1.StateEntity
+	(*ImportStateRequest)(nil),          // 20: logcluster.v1.ImportStateRequest
+	(*ClearStateRequest)(nil),           // 21: logcluster.v1.ClearStateRequest
+	(*ClearStateResponse)(nil),          // 22: logcluster.v1.ClearStateResponse
+	(*FindDeletedTopicsRequest)(nil),    // 23: logcluster.v1.FindDeletedTopicsRequest
+	(*FindDeletedTopicsResponse)(nil),   // 24: logcluster.v1.FindDeletedTopicsResponse
+	(*ImportStateResponse)(nil),         // 25: logcluster.v1.ImportStateResponse
+	(*ImportStateResult)(nil),           // 26: logcluster.v1.ImportStateResult
+	(*ExportCloudQueuesRequest)(nil),    // 27: logcluster.v1.ExportCloudQueuesRequest
+	(*ExportCloudQueuesResponse)(nil),   // 28: logcluster.v1.ExportCloudQueuesResponse
+	(*ImportCloudQueueRequest)(nil),     // 29: logcluster.v1.ImportCloudQueueRequest
+	(*ImportCloudQueueResponse)(nil),    // 30: logcluster.v1.ImportCloudQueueResponse
+	(*ErrorDetail)(nil),                 // 31: logcluster.v1.ErrorDetail
+	(*CloudQueueDefinition)(nil),        // 32: logcluster.v1.CloudQueueDefinition
 }
 var file_logcluster_v1_backup_state_proto_depIdxs = []int32{
 	1,  // 0: logcluster.v1.KeepCutRequest.compacted:type_name -> logcluster.v1.CutPartition
 	1,  // 1: logcluster.v1.KeepCutResponse.overtaken:type_name -> logcluster.v1.CutPartition
-	0,  // 2: logcluster.v1.HoldCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	0,  // 3: logcluster.v1.MarkPartitionsRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	0,  // 4: logcluster.v1.ReleaseCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	1,  // 5: logcluster.v1.ReleaseCoordinatorsResponse.partitions:type_name -> logcluster.v1.CutPartition
-	0,  // 6: logcluster.v1.ReadCutMetadataRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	0,  // 7: logcluster.v1.ReadCutStateRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	12, // 8: logcluster.v1.ReadCutStateResponse.records:type_name -> logcluster.v1.StateRecord
-	0,  // 9: logcluster.v1.EndCutRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	12, // 10: logcluster.v1.StateEntity.records:type_name -> logcluster.v1.StateRecord
-	17, // 11: logcluster.v1.ImportStateRequest.entities:type_name -> logcluster.v1.StateEntity
-	24, // 12: logcluster.v1.ImportStateResponse.results:type_name -> logcluster.v1.ImportStateResult
-	29, // 13: logcluster.v1.ImportStateResult.error:type_name -> logcluster.v1.ErrorDetail
-	30, // 14: logcluster.v1.ExportCloudQueuesResponse.queues:type_name -> logcluster.v1.CloudQueueDefinition
-	30, // 15: logcluster.v1.ImportCloudQueueRequest.queue:type_name -> logcluster.v1.CloudQueueDefinition
-	2,  // 16: logcluster.v1.BackupStateService.KeepCut:input_type -> logcluster.v1.KeepCutRequest
-	4,  // 17: logcluster.v1.BackupStateService.HoldCoordinators:input_type -> logcluster.v1.HoldCoordinatorsRequest
-	6,  // 18: logcluster.v1.BackupStateService.MarkPartitions:input_type -> logcluster.v1.MarkPartitionsRequest
-	8,  // 19: logcluster.v1.BackupStateService.ReleaseCoordinators:input_type -> logcluster.v1.ReleaseCoordinatorsRequest
-	10, // 20: logcluster.v1.BackupStateService.ReadCutMetadata:input_type -> logcluster.v1.ReadCutMetadataRequest
-	13, // 21: logcluster.v1.BackupStateService.ReadCutState:input_type -> logcluster.v1.ReadCutStateRequest
-	15, // 22: logcluster.v1.BackupStateService.EndCut:input_type -> logcluster.v1.EndCutRequest
-	18, // 23: logcluster.v1.BackupStateService.ImportState:input_type -> logcluster.v1.ImportStateRequest
-	19, // 24: logcluster.v1.BackupStateService.ClearState:input_type -> logcluster.v1.ClearStateRequest
-	21, // 25: logcluster.v1.BackupStateService.FindDeletedTopics:input_type -> logcluster.v1.FindDeletedTopicsRequest
-	25, // 26: logcluster.v1.BackupStateService.ExportCloudQueues:input_type -> logcluster.v1.ExportCloudQueuesRequest
-	27, // 27: logcluster.v1.BackupStateService.ImportCloudQueue:input_type -> logcluster.v1.ImportCloudQueueRequest
-	3,  // 28: logcluster.v1.BackupStateService.KeepCut:output_type -> logcluster.v1.KeepCutResponse
-	5,  // 29: logcluster.v1.BackupStateService.HoldCoordinators:output_type -> logcluster.v1.HoldCoordinatorsResponse
-	7,  // 30: logcluster.v1.BackupStateService.MarkPartitions:output_type -> logcluster.v1.MarkPartitionsResponse
-	9,  // 31: logcluster.v1.BackupStateService.ReleaseCoordinators:output_type -> logcluster.v1.ReleaseCoordinatorsResponse
-	11, // 32: logcluster.v1.BackupStateService.ReadCutMetadata:output_type -> logcluster.v1.ReadCutMetadataResponse
-	14, // 33: logcluster.v1.BackupStateService.ReadCutState:output_type -> logcluster.v1.ReadCutStateResponse
-	16, // 34: logcluster.v1.BackupStateService.EndCut:output_type -> logcluster.v1.EndCutResponse
-	23, // 35: logcluster.v1.BackupStateService.ImportState:output_type -> logcluster.v1.ImportStateResponse
-	20, // 36: logcluster.v1.BackupStateService.ClearState:output_type -> logcluster.v1.ClearStateResponse
-	22, // 37: logcluster.v1.BackupStateService.FindDeletedTopics:output_type -> logcluster.v1.FindDeletedTopicsResponse
-	26, // 38: logcluster.v1.BackupStateService.ExportCloudQueues:output_type -> logcluster.v1.ExportCloudQueuesResponse
-	28, // 39: logcluster.v1.BackupStateService.ImportCloudQueue:output_type -> logcluster.v1.ImportCloudQueueResponse
-	28, // [28:40] is the sub-list for method output_type
-	16, // [16:28] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	1,  // 2: logcluster.v1.HoldRecordsRequest.partitions:type_name -> logcluster.v1.CutPartition
+	0,  // 3: logcluster.v1.HoldCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	0,  // 4: logcluster.v1.MarkPartitionsRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	0,  // 5: logcluster.v1.ReleaseCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	1,  // 6: logcluster.v1.ReleaseCoordinatorsResponse.partitions:type_name -> logcluster.v1.CutPartition
+	0,  // 7: logcluster.v1.ReadCutMetadataRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	0,  // 8: logcluster.v1.ReadCutStateRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	14, // 9: logcluster.v1.ReadCutStateResponse.records:type_name -> logcluster.v1.StateRecord
+	0,  // 10: logcluster.v1.EndCutRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	14, // 11: logcluster.v1.StateEntity.records:type_name -> logcluster.v1.StateRecord
+	19, // 12: logcluster.v1.ImportStateRequest.entities:type_name -> logcluster.v1.StateEntity
+	26, // 13: logcluster.v1.ImportStateResponse.results:type_name -> logcluster.v1.ImportStateResult
+	31, // 14: logcluster.v1.ImportStateResult.error:type_name -> logcluster.v1.ErrorDetail
+	32, // 15: logcluster.v1.ExportCloudQueuesResponse.queues:type_name -> logcluster.v1.CloudQueueDefinition
+	32, // 16: logcluster.v1.ImportCloudQueueRequest.queue:type_name -> logcluster.v1.CloudQueueDefinition
+	2,  // 17: logcluster.v1.BackupStateService.KeepCut:input_type -> logcluster.v1.KeepCutRequest
+	4,  // 18: logcluster.v1.BackupStateService.HoldRecords:input_type -> logcluster.v1.HoldRecordsRequest
+	6,  // 19: logcluster.v1.BackupStateService.HoldCoordinators:input_type -> logcluster.v1.HoldCoordinatorsRequest
+	8,  // 20: logcluster.v1.BackupStateService.MarkPartitions:input_type -> logcluster.v1.MarkPartitionsRequest
+	10, // 21: logcluster.v1.BackupStateService.ReleaseCoordinators:input_type -> logcluster.v1.ReleaseCoordinatorsRequest
+	12, // 22: logcluster.v1.BackupStateService.ReadCutMetadata:input_type -> logcluster.v1.ReadCutMetadataRequest
+	15, // 23: logcluster.v1.BackupStateService.ReadCutState:input_type -> logcluster.v1.ReadCutStateRequest
+	17, // 24: logcluster.v1.BackupStateService.EndCut:input_type -> logcluster.v1.EndCutRequest
+	20, // 25: logcluster.v1.BackupStateService.ImportState:input_type -> logcluster.v1.ImportStateRequest
+	21, // 26: logcluster.v1.BackupStateService.ClearState:input_type -> logcluster.v1.ClearStateRequest
+	23, // 27: logcluster.v1.BackupStateService.FindDeletedTopics:input_type -> logcluster.v1.FindDeletedTopicsRequest
+	27, // 28: logcluster.v1.BackupStateService.ExportCloudQueues:input_type -> logcluster.v1.ExportCloudQueuesRequest
+	29, // 29: logcluster.v1.BackupStateService.ImportCloudQueue:input_type -> logcluster.v1.ImportCloudQueueRequest
+	3,  // 30: logcluster.v1.BackupStateService.KeepCut:output_type -> logcluster.v1.KeepCutResponse
+	5,  // 31: logcluster.v1.BackupStateService.HoldRecords:output_type -> logcluster.v1.HoldRecordsResponse
+	7,  // 32: logcluster.v1.BackupStateService.HoldCoordinators:output_type -> logcluster.v1.HoldCoordinatorsResponse
+	9,  // 33: logcluster.v1.BackupStateService.MarkPartitions:output_type -> logcluster.v1.MarkPartitionsResponse
+	11, // 34: logcluster.v1.BackupStateService.ReleaseCoordinators:output_type -> logcluster.v1.ReleaseCoordinatorsResponse
+	13, // 35: logcluster.v1.BackupStateService.ReadCutMetadata:output_type -> logcluster.v1.ReadCutMetadataResponse
+	16, // 36: logcluster.v1.BackupStateService.ReadCutState:output_type -> logcluster.v1.ReadCutStateResponse
+	18, // 37: logcluster.v1.BackupStateService.EndCut:output_type -> logcluster.v1.EndCutResponse
+	25, // 38: logcluster.v1.BackupStateService.ImportState:output_type -> logcluster.v1.ImportStateResponse
+	22, // 39: logcluster.v1.BackupStateService.ClearState:output_type -> logcluster.v1.ClearStateResponse
+	24, // 40: logcluster.v1.BackupStateService.FindDeletedTopics:output_type -> logcluster.v1.FindDeletedTopicsResponse
+	28, // 41: logcluster.v1.BackupStateService.ExportCloudQueues:output_type -> logcluster.v1.ExportCloudQueuesResponse
+	30, // 42: logcluster.v1.BackupStateService.ImportCloudQueue:output_type -> logcluster.v1.ImportCloudQueueResponse
+	30, // [30:43] is the sub-list for method output_type
+	17, // [17:30] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_backup_state_proto_init() }
@@ -1708,14 +1821,14 @@ func file_logcluster_v1_backup_state_proto_init() {
 	}
 	file_logcluster_v1_cloud_queues_proto_init()
 	file_logcluster_v1_errors_proto_init()
-	file_logcluster_v1_backup_state_proto_msgTypes[24].OneofWrappers = []any{}
+	file_logcluster_v1_backup_state_proto_msgTypes[26].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_backup_state_proto_rawDesc), len(file_logcluster_v1_backup_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

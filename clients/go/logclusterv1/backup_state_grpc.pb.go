@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	BackupStateService_KeepCut_FullMethodName             = "/logcluster.v1.BackupStateService/KeepCut"
+	BackupStateService_HoldRecords_FullMethodName         = "/logcluster.v1.BackupStateService/HoldRecords"
 	BackupStateService_HoldCoordinators_FullMethodName    = "/logcluster.v1.BackupStateService/HoldCoordinators"
 	BackupStateService_MarkPartitions_FullMethodName      = "/logcluster.v1.BackupStateService/MarkPartitions"
 	BackupStateService_ReleaseCoordinators_FullMethodName = "/logcluster.v1.BackupStateService/ReleaseCoordinators"
@@ -43,6 +44,9 @@ const (
 type BackupStateServiceClient interface {
 	// Starts or renews a backup's lease on this broker, which postpones the compaction of user topics.
 	KeepCut(ctx context.Context, in *KeepCutRequest, opts ...grpc.CallOption) (*KeepCutResponse, error)
+	// Keeps retention and the deletion of finished queue records from removing records on this broker,
+	// for 60 seconds or until its disk is short of space. Each request replaces the last with its ID.
+	HoldRecords(ctx context.Context, in *HoldRecordsRequest, opts ...grpc.CallOption) (*HoldRecordsResponse, error)
 	// Defers the requests of this broker's coordinators, and freezes their state stores.
 	HoldCoordinators(ctx context.Context, in *HoldCoordinatorsRequest, opts ...grpc.CallOption) (*HoldCoordinatorsResponse, error)
 	// Records the offsets of the partitions that this broker leads.
@@ -83,6 +87,16 @@ func (c *backupStateServiceClient) KeepCut(ctx context.Context, in *KeepCutReque
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(KeepCutResponse)
 	err := c.cc.Invoke(ctx, BackupStateService_KeepCut_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *backupStateServiceClient) HoldRecords(ctx context.Context, in *HoldRecordsRequest, opts ...grpc.CallOption) (*HoldRecordsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HoldRecordsResponse)
+	err := c.cc.Invoke(ctx, BackupStateService_HoldRecords_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -209,6 +223,9 @@ func (c *backupStateServiceClient) ImportCloudQueue(ctx context.Context, in *Imp
 type BackupStateServiceServer interface {
 	// Starts or renews a backup's lease on this broker, which postpones the compaction of user topics.
 	KeepCut(context.Context, *KeepCutRequest) (*KeepCutResponse, error)
+	// Keeps retention and the deletion of finished queue records from removing records on this broker,
+	// for 60 seconds or until its disk is short of space. Each request replaces the last with its ID.
+	HoldRecords(context.Context, *HoldRecordsRequest) (*HoldRecordsResponse, error)
 	// Defers the requests of this broker's coordinators, and freezes their state stores.
 	HoldCoordinators(context.Context, *HoldCoordinatorsRequest) (*HoldCoordinatorsResponse, error)
 	// Records the offsets of the partitions that this broker leads.
@@ -247,6 +264,9 @@ type UnimplementedBackupStateServiceServer struct{}
 
 func (UnimplementedBackupStateServiceServer) KeepCut(context.Context, *KeepCutRequest) (*KeepCutResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method KeepCut not implemented")
+}
+func (UnimplementedBackupStateServiceServer) HoldRecords(context.Context, *HoldRecordsRequest) (*HoldRecordsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method HoldRecords not implemented")
 }
 func (UnimplementedBackupStateServiceServer) HoldCoordinators(context.Context, *HoldCoordinatorsRequest) (*HoldCoordinatorsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method HoldCoordinators not implemented")
@@ -316,6 +336,24 @@ func _BackupStateService_KeepCut_Handler(srv interface{}, ctx context.Context, d
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(BackupStateServiceServer).KeepCut(ctx, req.(*KeepCutRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _BackupStateService_HoldRecords_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HoldRecordsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupStateServiceServer).HoldRecords(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BackupStateService_HoldRecords_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupStateServiceServer).HoldRecords(ctx, req.(*HoldRecordsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -528,6 +566,10 @@ var BackupStateService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "KeepCut",
 			Handler:    _BackupStateService_KeepCut_Handler,
+		},
+		{
+			MethodName: "HoldRecords",
+			Handler:    _BackupStateService_HoldRecords_Handler,
 		},
 		{
 			MethodName: "HoldCoordinators",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -82,6 +82,12 @@ class LocalCuts:
         if cut_id not in self._leases and len(self._leases) >= LEASES_MAX:
             raise Overloaded(f"the broker has reached its limit of {LEASES_MAX} concurrent backups")
         self._leases.setdefault(cut_id, _Lease(0)).expires_ms = self._clock.monotonic_ms() + LEASE_MS
+
+    def hold_records(self, hold_id: bytes, offsets: Mapping[TopicIdPartition, int] | None) -> None:
+        """See `DeletionHolds.put`. Only the partitions that this broker knows are kept, which bounds the memory."""
+        image = self._image()
+        known = offsets and {key: offset for key, offset in offsets.items() if image.partition(*key) is not None}
+        self._replicas.holds.put(hold_id, known, self._clock.monotonic_ms())
 
     def note_progress(self, cut_id: bytes) -> None:
         """A backup is still exporting state."""

@@ -140,6 +140,7 @@ class ReplicaManager:
             clock=clock,
             disk=disk,
         )
+        self.holds = self._upkeep.holds
         self._roles = self._new_role_changes(on_taken=on_failed_replicas)
         self._rechecks = Rechecks(
             self._damaged,
@@ -268,6 +269,10 @@ class ReplicaManager:
         """See `ReplicaUpkeep.released_offset`."""
         partition = self.hosted.by_id.get(replica.topic_id_partition)
         return 0 if partition is None else min(offset, self._upkeep.released_offset(partition, offset))
+
+    def unheld_offset(self, replica: Replica, offset: int) -> int:
+        """See `ReplicaUpkeep.unheld_offset`."""
+        return self._upkeep.unheld_offset(replica.log, offset)
 
     def note_trimmed(self, key: TopicIdPartition) -> None:
         """See `ReplicaUpkeep.note_trimmed`."""

@@ -17,6 +17,7 @@ from itertools import islice
 from typing import Final
 
 from logcluster.broker.replication.flusher import Flusher
+from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.leadership import Leadership
@@ -30,6 +31,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
 from logcluster.runtime.ticks import wait_for_tick
+from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_flush import SYNCER
 from logcluster.storage.log_manager import LogManager
 
@@ -83,6 +85,7 @@ class ReplicaUpkeep:
     ) -> None:
         self.release: Callable[[Partition, int], int] | None = None
         self.may_delete: Callable[[], bool] = lambda: True
+        self.holds = DeletionHolds()
         self._hosted = hosted
         self.settings = settings
         self._log_manager = log_manager
@@ -303,10 +306,20 @@ class ReplicaUpkeep:
 
     def released_offset(self, partition: Partition, offset: int) -> int:
         """The offset below which retention may delete records now, given the one below which it wants to."""
-        frees_disk = offset > partition.log.log_start_offset  # unlike records that are only in the object store
-        if self.release is None or (frees_disk and self._log_manager.space.room is not DiskSpaceLevel.PLENTY):
+        if self._must_make_room(partition.log, offset):
             return offset
-        return self.release(partition, offset)
+        offset = self.unheld_offset(partition.log, offset)
+        return offset if self.release is None or not offset else self.release(partition, offset)
+
+    def unheld_offset(self, log: PartitionLog, offset: int) -> int:
+        """Every automatic deletion asks here how far backups and standbys let it go."""
+        if not self.holds or self._must_make_room(log, offset):
+            return offset
+        return self.holds.limit(log.topic_id_partition, offset, self._clock.monotonic_ms())
+
+    def _must_make_room(self, log: PartitionLog, offset: int) -> bool:
+        frees_disk = offset > log.log_start_offset  # unlike records that are only in the object store
+        return frees_disk and self._log_manager.space.room is not DiskSpaceLevel.PLENTY
 
     def _collect_trash(self, now_ms: int) -> None:
         paths = self._log_manager.collect_trash()

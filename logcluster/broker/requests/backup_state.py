@@ -6,7 +6,7 @@ the permission that can also create super users.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -76,6 +76,10 @@ class BackupStateRequests:
         if checked_topics is not None:
             cuts.check_leaders(cut_id, frozenset(checked_topics))
         return cuts.overtaken(compacted)
+
+    def hold_records(self, caller: Caller, hold_id: bytes, offsets: Mapping[TopicIdPartition, int] | None) -> None:
+        """Keep records from automatic deletion."""
+        self._authorized(caller).hold_records(hold_id, offsets)
 
     async def hold(self, caller: Caller, attempt: AttemptId, hold_ms: int) -> None:
         """Defer the coordinators' requests. Cancellation: they resume after `hold_ms`."""

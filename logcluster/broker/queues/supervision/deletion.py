@@ -14,6 +14,7 @@ from typing import Final
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.sizes import total_size_bytes
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError
@@ -35,6 +36,7 @@ class FinishedDeletion:
 
     Args:
         on_deleted: called when the log start has moved.
+        unheld_offset: see `ReplicaUpkeep.unheld_offset`.
 
     Attributes:
         next_ms: when `run` is due, by the monotonic clock.
@@ -42,11 +44,16 @@ class FinishedDeletion:
     """
 
     def __init__(
-        self, queues: LocalQueues, leadership: Leadership, on_deleted: Callable[[TopicIdPartition], None]
+        self,
+        queues: LocalQueues,
+        leadership: Leadership,
+        on_deleted: Callable[[TopicIdPartition], None],
+        unheld_offset: Callable[[Replica, int], int],
     ) -> None:
         self._queues = queues
         self._leadership = leadership
         self._on_deleted = on_deleted
+        self._unheld_offset = unheld_offset
         self._group = leadership.replica.config.queue_group
         self._stored_offset: int | None = None
         """The group has finished all records below it, and stored that. None if this must be found out again."""
@@ -126,6 +133,7 @@ class FinishedDeletion:
                 oldest[queue] = oldest_offset(queue.core)
         replica = self._leadership.replica
         offset = min([offset, replica.last_stable_offset, *oldest.values()])
+        offset = self._unheld_offset(replica, offset)
         if offset > replica.start_offset:
             self._leadership.delete_records(offset)
             self._on_deleted(replica.topic_id_partition)

@@ -11,6 +11,7 @@ from logcluster.broker.queues.supervision.admission import Admission, Measured
 from logcluster.broker.queues.supervision.deletion import FinishedDeletion
 from logcluster.broker.queues.supervision.length_limit import LengthLimit
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.length_limits import EMPTY, LengthLimits
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError
 from logcluster.model.ids import TopicIdPartition
@@ -30,6 +31,9 @@ class SupervisorHost(Protocol):
 
     def on_deleted(self, partition: TopicIdPartition) -> None:
         """The log start has moved."""
+
+    def unheld_offset(self, replica: Replica, offset: int) -> int:
+        """See `ReplicaUpkeep.unheld_offset`."""
 
 
 class Supervisor:
@@ -122,7 +126,7 @@ class Supervisor:
         """Keep the queue loaded if it has work. Return whether there is a reason to look again."""
         queues, replica, queue = self._host.queues, self.leadership.replica, self._queue
         if self.deletion is None and self.config.queue_delete_finished:
-            self.deletion = FinishedDeletion(queues, self.leadership, self._host.on_deleted)
+            self.deletion = FinishedDeletion(queues, self.leadership, self._host.on_deleted, self._host.unheld_offset)
         if queue is not None and queue.is_over:
             queue = self._queue = None
         if queue is not None and queue.core is not None:

@@ -11,6 +11,7 @@ from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.supervision.deletion import FinishedDeletion
 from logcluster.broker.queues.supervision.supervisor import Supervisor
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.replica import Replica
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.loop_budget import in_turns
@@ -26,9 +27,17 @@ class Supervisors:
 
     Args:
         on_deleted: called with a partition whose log start has moved.
+        unheld_offset: see `ReplicaUpkeep.unheld_offset`.
     """
 
-    def __init__(self, queues: LocalQueues, *, on_deleted: Callable[[TopicIdPartition], None]) -> None:
+    def __init__(
+        self,
+        queues: LocalQueues,
+        *,
+        on_deleted: Callable[[TopicIdPartition], None],
+        unheld_offset: Callable[[Replica, int], int] = lambda _replica, offset: offset,
+    ) -> None:
+        self.unheld_offset = unheld_offset
         self.queues = queues
         self.on_deleted = on_deleted
         self._environment = queues.environment

@@ -137,6 +137,53 @@ class KeepCutResponse(_message.Message):
 Global___KeepCutResponse: _TypeAlias = KeepCutResponse  # noqa: Y015
 
 @_typing.final
+class HoldRecordsRequest(_message.Message):
+    """A request that holds nothing ends the hold."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HOLD_ID_FIELD_NUMBER: _builtins.int
+    HOLDS_ALL_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    hold_id: _builtins.bytes
+    """16 random bytes that identify the backup or the standby's follower."""
+    holds_all: _builtins.bool
+    """Hold the records of all partitions, because the cut is not known yet."""
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___CutPartition]:
+        """Hold the records of these partitions, each from its `start_offset` on."""
+
+    def __init__(
+        self,
+        *,
+        hold_id: _builtins.bytes = ...,
+        holds_all: _builtins.bool = ...,
+        partitions: _abc.Iterable[Global___CutPartition] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hold_id", b"hold_id", "holds_all", b"holds_all", "partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HoldRecordsRequest: _TypeAlias = HoldRecordsRequest  # noqa: Y015
+
+@_typing.final
+class HoldRecordsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HoldRecordsResponse: _TypeAlias = HoldRecordsResponse  # noqa: Y015
+
+@_typing.final
 class HoldCoordinatorsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -24,6 +24,11 @@ class BackupStateServiceStub:
                 request_serializer=logcluster_dot_v1_dot_backup__state__pb2.KeepCutRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_backup__state__pb2.KeepCutResponse.FromString,
                 _registered_method=True)
+        self.HoldRecords = channel.unary_unary(
+                '/logcluster.v1.BackupStateService/HoldRecords',
+                request_serializer=logcluster_dot_v1_dot_backup__state__pb2.HoldRecordsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_backup__state__pb2.HoldRecordsResponse.FromString,
+                _registered_method=True)
         self.HoldCoordinators = channel.unary_unary(
                 '/logcluster.v1.BackupStateService/HoldCoordinators',
                 request_serializer=logcluster_dot_v1_dot_backup__state__pb2.HoldCoordinatorsRequest.SerializeToString,
@@ -89,6 +94,14 @@ class BackupStateServiceServicer:
 
     def KeepCut(self, request, context):
         """Starts or renews a backup's lease on this broker, which postpones the compaction of user topics.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def HoldRecords(self, request, context):
+        """Keeps retention and the deletion of finished queue records from removing records on this broker,
+        for 60 seconds or until its disk is short of space. Each request replaces the last with its ID.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -183,6 +196,11 @@ def add_BackupStateServiceServicer_to_server(servicer, server):
                     request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.KeepCutRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_backup__state__pb2.KeepCutResponse.SerializeToString,
             ),
+            'HoldRecords': grpc.unary_unary_rpc_method_handler(
+                    servicer.HoldRecords,
+                    request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.HoldRecordsRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_backup__state__pb2.HoldRecordsResponse.SerializeToString,
+            ),
             'HoldCoordinators': grpc.unary_unary_rpc_method_handler(
                     servicer.HoldCoordinators,
                     request_deserializer=logcluster_dot_v1_dot_backup__state__pb2.HoldCoordinatorsRequest.FromString,
@@ -269,6 +287,33 @@ class BackupStateService:
             '/logcluster.v1.BackupStateService/KeepCut',
             logcluster_dot_v1_dot_backup__state__pb2.KeepCutRequest.SerializeToString,
             logcluster_dot_v1_dot_backup__state__pb2.KeepCutResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def HoldRecords(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.BackupStateService/HoldRecords',
+            logcluster_dot_v1_dot_backup__state__pb2.HoldRecordsRequest.SerializeToString,
+            logcluster_dot_v1_dot_backup__state__pb2.HoldRecordsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -36,6 +36,10 @@ class BackupStateServiceStub:
     def __new__(cls, channel: _aio.Channel) -> BackupStateServiceAsyncStub: ...
     KeepCut: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.KeepCutRequest, _backup_state_pb2.KeepCutResponse]
     """Starts or renews a backup's lease on this broker, which postpones the compaction of user topics."""
+    HoldRecords: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.HoldRecordsRequest, _backup_state_pb2.HoldRecordsResponse]
+    """Keeps retention and the deletion of finished queue records from removing records on this broker,
+    for 60 seconds or until its disk is short of space. Each request replaces the last with its ID.
+    """
     HoldCoordinators: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.HoldCoordinatorsRequest, _backup_state_pb2.HoldCoordinatorsResponse]
     """Defers the requests of this broker's coordinators, and freezes their state stores."""
     MarkPartitions: _grpc.UnaryUnaryMultiCallable[_backup_state_pb2.MarkPartitionsRequest, _backup_state_pb2.MarkPartitionsResponse]
@@ -76,6 +80,10 @@ class BackupStateServiceAsyncStub(BackupStateServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     KeepCut: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.KeepCutRequest, _backup_state_pb2.KeepCutResponse]  # type: ignore[assignment]
     """Starts or renews a backup's lease on this broker, which postpones the compaction of user topics."""
+    HoldRecords: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.HoldRecordsRequest, _backup_state_pb2.HoldRecordsResponse]  # type: ignore[assignment]
+    """Keeps retention and the deletion of finished queue records from removing records on this broker,
+    for 60 seconds or until its disk is short of space. Each request replaces the last with its ID.
+    """
     HoldCoordinators: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.HoldCoordinatorsRequest, _backup_state_pb2.HoldCoordinatorsResponse]  # type: ignore[assignment]
     """Defers the requests of this broker's coordinators, and freezes their state stores."""
     MarkPartitions: _aio.UnaryUnaryMultiCallable[_backup_state_pb2.MarkPartitionsRequest, _backup_state_pb2.MarkPartitionsResponse]  # type: ignore[assignment]
@@ -119,6 +127,16 @@ class BackupStateServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_backup_state_pb2.KeepCutResponse, _abc.Awaitable[_backup_state_pb2.KeepCutResponse]]:
         """Starts or renews a backup's lease on this broker, which postpones the compaction of user topics."""
+
+    @_abc_1.abstractmethod
+    def HoldRecords(
+        self,
+        request: _backup_state_pb2.HoldRecordsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_backup_state_pb2.HoldRecordsResponse, _abc.Awaitable[_backup_state_pb2.HoldRecordsResponse]]:
+        """Keeps retention and the deletion of finished queue records from removing records on this broker,
+        for 60 seconds or until its disk is short of space. Each request replaces the last with its ID.
+        """
 
     @_abc_1.abstractmethod
     def HoldCoordinators(
