@@ -44,6 +44,10 @@ async def create(
         list[str] | None,
         typer.Option(metavar="NAME", help="Back up only this topic, with its dead letters and offsets. Repeatable."),
     ] = None,
+    exclude: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PATTERN", help="Leave out the topics that match, such as 'amqp.replies-*'. Repeatable."),
+    ] = None,
     full: Annotated[bool, typer.Option("--full", help="Copy everything, using no file of an earlier backup.")] = False,
     endpoint: EndpointOption = None,
 ) -> None:
@@ -54,12 +58,14 @@ async def create(
     """
     from logcluster.apps.backup import create_backup
 
+    patterns = topic_patterns(exclude)
     async with open_client(settings) as client:
         with _showing_progress("backup") as show:
             facts = await create_backup(
                 client,
                 location,
                 topics=topic or None,
+                exclude=patterns,
                 full=full,
                 endpoint=endpoint,
                 timeout_ms=stall_ms(settings),
@@ -119,7 +125,7 @@ async def verify(
 ) -> None:
     """Read every file of every backup and check its checksum.
 
-    Needs no cluster. Exits with code 1 if a backup is damaged, and with code 3 if there is none.
+    Needs no cluster. Exits with code 1 if a backup is damaged or lacks records, and with code 3 if there is none.
     """
     from logcluster.apps.backup import verify_backups
 
@@ -129,7 +135,7 @@ async def verify(
     damaged = [status for status in statuses if status.problems]
     if damaged:
         raise CommandFailed(
-            f"{len(damaged)} of {count_text(len(statuses), 'backup')} cannot be restored",
+            f"{len(damaged)} of {count_text(len(statuses), 'backup')} cannot be restored in full",
             hint="`logcluster backup create LOCATION --full` makes a backup that uses no earlier files",
         )
 
@@ -249,6 +255,14 @@ def _until_ms(settings: Settings, text: str) -> int:
     return until_ms
 
 
+def topic_patterns(texts: list[str] | None) -> tuple[str, ...]:
+    """The names or shell patterns of a repeated option, which may also be separated by commas."""
+    patterns = tuple(part.strip() for text in texts or () for part in text.split(","))
+    if not all(patterns):
+        raise typer.BadParameter("a topic pattern is empty")
+    return patterns
+
+
 def stall_ms(settings: Settings) -> int:
     """How long a partition may be unavailable."""
     return settings.timeout_ms if settings.has_timeout else STALL_MS_DEFAULT
@@ -302,7 +316,7 @@ def _print(settings: Settings, statuses: Sequence[BackupStatus], good_state: str
             row |= {
                 "time": time_text(facts.time_ms),
                 "age": span_text(max(0, now_ms - facts.time_ms)),
-                "scope": "cluster" if facts.selected_topics is None else ",".join(facts.selected_topics),
+                "scope": " -".join([",".join(facts.selected_topics or ["cluster"]), *facts.excluded_patterns]),
                 "topics": len(facts.topics),
                 "size": bytes_text(facts.size_bytes),
                 "added": bytes_text(facts.written_bytes),

@@ -2,20 +2,21 @@
 
 Earlier chunks are reused only if the log still has the history that they came from, and every offset after them is
 still in the log. A missing offset may have been a tombstone, without which the earlier chunks would bring a deleted key
-back.
+back. A compacted partition is always read again, because a value that compaction has erased must leave the backups too.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from logcluster.apps.backup.archive import Archive, CompactSet
 from logcluster.apps.backup.leaders import PartitionLeader
-from logcluster.apps.backup.manifest import CHUNK_SIZE_BYTES, ChunkList, StoredPartition
+from logcluster.apps.backup.manifest import CHUNK_SIZE_BYTES, ChunkList, FileReference, StoredPartition
 from logcluster.apps.backup.progress import Meter
 from logcluster.apps.backup.tiered import TieredPartition, TierStore
-from logcluster.apps.backup.writing import ChunkWriter, FileWriter
+from logcluster.apps.backup.writing import BatchWriter, FileWriter
 from logcluster.client.connections import Stubs, call
 from logcluster.model.errors import (
     BackupDamaged,
@@ -52,6 +53,7 @@ class PartitionCopy:
     Attributes:
         earlier: the part of an earlier backup that this one continues.
         leader_epoch: the newest leader epoch that is known to have the copied history; -1 if none is.
+        similar: see `BatchWriter`.
     """
 
     leader: PartitionLeader
@@ -60,12 +62,18 @@ class PartitionCopy:
     end_offset: int
     earlier: StoredPartition | None = None
     leader_epoch: int = -1
+    similar: Sequence[FileReference] = ()
 
     @property
     def first_new_offset(self) -> int:
         return self.start_offset if self.earlier is None else self.earlier.end_offset
 
-    async def build_on(self, earlier: StoredPartition, archive: Archive, present: CompactSet) -> None:
+    async def compare_with(self, earlier: StoredPartition, archive: Archive, present: CompactSet) -> None:
+        """Instead of `build_on`: read every record, and reuse only the chunks that turn out to be unchanged."""
+        chunks = archive.chunks(earlier.data, self.start_offset)
+        self.similar = [chunk async for chunk in chunks if (chunk.name, chunk.size_bytes) in present]
+
+    async def build_on(self, earlier: StoredPartition, files: FileWriter, present: CompactSet) -> None:
         """Set `earlier` if its chunks can be reused.
 
         Args:
@@ -80,14 +88,15 @@ class PartitionCopy:
         if earlier.leader_epoch != self.leader_epoch and not await self._has_history(earlier):
             return
         size_bytes = 0
-        async for chunk in archive.chunks(earlier.data, start_offset):
+        async for chunk in files.archive.chunks(earlier.data, start_offset):
             if (chunk.name, chunk.size_bytes) not in present:
                 raise BackupDamaged(f"{chunk.name} is missing or truncated", file=chunk.name)
             size_bytes += chunk.size_bytes
-        indexes, chunks = (
-            tuple(file for file in files if file.end_offset > start_offset) for files in earlier.data[:2]
-        )
-        self.earlier = earlier._replace(data=ChunkList(indexes, chunks, size_bytes))
+        indexes, chunks = (tuple(file for file in some if file.end_offset > start_offset) for some in earlier.data[:2])
+        data = ChunkList(indexes, chunks, size_bytes)
+        if earlier.start_offset < start_offset:
+            data = await files.trimmed(data, start_offset)
+        self.earlier = earlier._replace(data=data)
 
     async def known_damage(self) -> list[str]:
         """Warnings of the damage that the leader knows of. A copy that reuses these records would not meet it."""
@@ -132,8 +141,8 @@ class PartitionCopy:
         """Copy what is new. `start_offset` moves if retention or a deletion removes records before they are copied."""
         counted_offset = self.first_new_offset
         offset, last_epoch = counted_offset, -1 if self.earlier is None else self.earlier.last_epoch
-        chunks = ChunkWriter(files, None if self.earlier is None else self.earlier.data)
-        parts: list[Buffer] = []
+        size_bytes = CHUNK_SIZE_BYTES - FETCH_SIZE_BYTES // 2
+        chunks = BatchWriter(files, size_bytes, None if self.earlier is None else self.earlier.data, self.similar)
         tiered = TieredPartition(self.tier_store, self.leader, self.end_offset)
         while offset < self.end_offset:
             fetched = await self._next(tiered, offset, last_epoch)
@@ -141,16 +150,11 @@ class PartitionCopy:
                 if isinstance(fetched, int):
                     # What was copied must go too: the abort marker of its last records may have been deleted.
                     self.start_offset = min(fetched, self.end_offset)
-                self.earlier, chunks, parts = None, ChunkWriter(files), []
+                self.earlier, chunks = None, BatchWriter(files, size_bytes)
                 offset, last_epoch = self.start_offset, -1
                 continue
             offset, last_epoch = fetched.next_offset, fetched.last_epoch
-            parts.append(fetched.data)
-            size_bytes = sum(map(len, parts))
-            if size_bytes > CHUNK_SIZE_BYTES - FETCH_SIZE_BYTES // 2 or (size_bytes and offset >= self.end_offset):
-                data, parts = b"".join(parts), []
-                await chunks.add(data, end_offset=offset)
-                del data
+            await chunks.add(fetched.data, offset)
             meter.add(max(0, offset - counted_offset), len(fetched.data))
             counted_offset = max(offset, counted_offset)
         return StoredPartition(self.start_offset, self.end_offset, last_epoch, self.leader_epoch, await chunks.finish())

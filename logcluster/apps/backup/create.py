@@ -2,39 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Iterable, Sequence
+from collections.abc import AsyncIterable, Iterable, Sequence, Set
 from contextlib import aclosing, suppress
 from typing import Final
 
-from logcluster.apps.backup.archive import Archive, CompactSet
-from logcluster.apps.backup.copying import PartitionCopy
-from logcluster.apps.backup.cut import Cut, CutTopic, take_cut
-from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT, PartitionLeader
+from logcluster.apps.backup.archive import Archive
+from logcluster.apps.backup.cut import Cut, take_cut
+from logcluster.apps.backup.holding import Needed, holding_records
+from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.leases import holding_lease
 from logcluster.apps.backup.manifest import (
     DATA,
     BackupFacts,
     ChunkList,
     Manifest,
-    StoredPartition,
     StoredTopic,
     encode_manifest,
     manifest_name,
     new_backup_id,
 )
 from logcluster.apps.backup.progress import Meter, OnProgress
-from logcluster.apps.backup.selection import topic_names
+from logcluster.apps.backup.selection import matches, topic_names
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
-from logcluster.apps.backup.state.definitions import save_definitions
+from logcluster.apps.backup.state.definitions import HIDDEN, save_definitions
 from logcluster.apps.backup.stores import Location, open_store
 from logcluster.apps.backup.tiered import TierStore
+from logcluster.apps.backup.topic_copies import LOOKUPS_MAX, TopicCopies
 from logcluster.apps.backup.writing import FileWriter
 from logcluster.client.client import Client
-from logcluster.model.errors import BackupDamaged, BackupRefused, BackupStoreFailed, LogClusterError
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
+from logcluster.model.errors import BackupDamaged, BackupRefused, BackupStoreFailed, InvalidRequest, LogClusterError
 from logcluster.runtime.window import Window, for_each
 
-COPIES_MAX: Final = 4
-LOOKUPS_MAX: Final = 32
+CUTS_MAX: Final = 4
 UPLOADS_MAX: Final = 16
 UPLOADS_SIZE_BYTES_MAX: Final = 16 << 20
 WARNINGS_MAX: Final = 20
@@ -45,6 +45,7 @@ async def create_backup(
     location: Location,
     *,
     topics: Iterable[str] | None = None,
+    exclude: Iterable[str] = (),
     full: bool = False,
     endpoint: str | None = None,
     timeout_ms: int = TIMEOUT_MS_DEFAULT,
@@ -58,18 +59,22 @@ async def create_backup(
         client: An open client of the cluster.
         location: A folder, or `s3://BUCKET/PREFIX`.
         topics: Back up only these topics, with their dead letters, committed offsets and queue progress.
+        exclude: Leave out the topics that match one of these names or shell patterns, with their state.
         full: Copy everything, and use no file of an earlier backup.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
         timeout_ms: How long a partition may be unavailable before the backup fails, in milliseconds.
         on_progress: Called after each step.
 
     Raises:
-        BackupRefused: The location holds backups of another cluster, or a topic was deleted or truncated meanwhile.
+        BackupRefused: The location holds backups of another cluster, or the backup would lack records or definitions.
         BackupStoreFailed: The location cannot be read or written.
         UnknownTopicOrPartition: One of `topics` does not exist.
         RequestTimedOut: A partition was unavailable.
     """
     selected = topic_names(topics)
+    excluded = (exclude,) if isinstance(exclude, str) else tuple(sorted(set(exclude)))
+    if selected is not None and not (selected := tuple(name for name in selected if not matches(name, excluded))):
+        raise InvalidRequest("every selected topic is excluded")
     context = client._open()
     async with open_store(location, endpoint=endpoint) as store:
         await for_each(selected or (), client.admin.describe_topic, count_max=LOOKUPS_MAX)
@@ -84,8 +89,14 @@ async def create_backup(
             earlier_ids = [] if full else await archive.backup_ids()
             try:
                 async with Window(count_max=UPLOADS_MAX, size_bytes_max=UPLOADS_SIZE_BYTES_MAX) as uploads:
-                    backup = _Backup(client, FileWriter(archive, backup_id, uploads), timeout_ms, on_progress)
-                    manifest = await backup.run(selected, earlier_ids)
+                    manifest = await _Backup(
+                        client,
+                        FileWriter(archive, backup_id, uploads),
+                        selected=selected,
+                        excluded=excluded,
+                        timeout_ms=timeout_ms,
+                        on_progress=on_progress,
+                    ).run(earlier_ids)
                 await store.sync()
                 lease.check()
             except LogClusterError:
@@ -117,69 +128,108 @@ async def _discard(archive: Archive, backup_id: str) -> None:
 
 
 class _Backup:
-    """Writes every file of one backup except its manifest."""
+    """Writes every file of one backup except its manifest.
 
-    def __init__(self, client: Client, files: FileWriter, timeout_ms: int, on_progress: OnProgress | None) -> None:
+    If records of the cut are deleted before they are copied, what became of them lies beyond the cut. The backup then
+    takes another cut, and builds on what it has copied.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        files: FileWriter,
+        *,
+        selected: tuple[str, ...] | None,
+        excluded: tuple[str, ...],
+        timeout_ms: int,
+        on_progress: OnProgress | None,
+    ) -> None:
         self._client = client
         self._context = client._open()
         self._files = files
+        self._selected = selected
+        self._excluded = excluded
         self._timeout_ms = timeout_ms
         self._on_progress = on_progress
         self._sections: dict[str, ChunkList] = {}
-        self._stored: dict[tuple[str, int], StoredPartition] = {}
         self._warnings: list[str] = []
         self._definition_counts: dict[str, int] = {}
         self._tier_store = TierStore(client, self._warnings.append)
+        self._copies: TopicCopies | None = None
+        """Those of the current cut; None while it is being taken."""
 
-    async def run(self, selected: tuple[str, ...] | None, earlier_ids: Sequence[str]) -> Manifest:
-        async with aclosing(self._tier_store):
-            return await self._run(selected, earlier_ids)
-
-    async def _run(self, selected: tuple[str, ...] | None, earlier_ids: Sequence[str]) -> Manifest:
-        async with take_cut(self._client, self._write_section, topics=selected, timeout_ms=self._timeout_ms) as cut:
-            topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
-            routing = self._client.admin.routing
-            self._definition_counts = await save_definitions(
-                routing, self._write_section, topic_ids, self._warnings, is_whole_cluster=selected is None
+    async def run(self, earlier_ids: Sequence[str]) -> Manifest:
+        copied: list[StoredTopic] = []
+        async with aclosing(self._tier_store), holding_records(self._context, self._needed):
+            for _ in range(CUTS_MAX):
+                cut, copies = await self._copy_cut(earlier_ids, copied)
+                if lost := sorted(copies.deleted & set(self._selected or ())):
+                    raise BackupRefused(f"topic {lost[0]!r} was deleted while it was being copied")
+                copied = copies.stored()
+                if not (copies.deleted or copies.shortened):
+                    break
+                self._copies = None
+                await self._files.drain()
+        if copies.shortened:
+            leader = copies.shortened[0]
+            raise BackupRefused(
+                f"records of {leader} were deleted before they were copied, although the backup took {CUTS_MAX} cuts",
+                hint="a broker that is short of disk space deletes them in spite of a backup, and so does "
+                f"`delete_records`; to back up the rest, add `--exclude {leader.topic}`",
             )
-            self._definition_counts |= await save_cloud_queues(self._context, self._write_section, topic_ids)
+        # Where queues come and go all the time, no cut outlasts them.
+        self._warnings += [
+            f"topic {name!r} is not in the backup, because it was deleted meanwhile" for name in sorted(copies.deleted)
+        ]
+        return self._manifest(cut, tuple(copied))
+
+    def _needed(self) -> Needed | None:
+        return None if self._copies is None else self._copies.needed()
+
+    async def _copy_cut(self, earlier_ids: Sequence[str], copied: list[StoredTopic]) -> tuple[Cut, TopicCopies]:
+        self._sections = {}
+        selects = (lambda name: not matches(name, self._excluded)) if self._excluded else None
+        async with take_cut(
+            self._client, self._write_section, topics=self._selected, selects=selects, timeout_ms=self._timeout_ms
+        ) as cut:
+            await self._save_definitions(cut)
             self._context.metadata.add_topics(*(topic.name for topic in cut.topics))
             with suppress(LogClusterError):  # leader epochs that are not known only cost a request each
                 await self._context.metadata.refresh()
-            copies = {topic.name: self._copies(topic) for topic in cut.topics}
-            await self._build_on(await self._earlier_topics(cut, earlier_ids), copies)
-            total = sum(copy.end_offset - copy.first_new_offset for some in copies.values() for copy in some)
-            meter = Meter("copy", total, self._on_progress)
-            # Brokers postpone compaction until the cut is confirmed.
-            await self._copy([copy for topic in cut.topics if topic.is_compacted for copy in copies[topic.name]], meter)
-            await cut.confirm()
-        self._warnings += [
-            f"topic {name!r} is not in the backup, because it is being restored" for name in cut.left_out
-        ]
-        if any(topic.standby_source for topic in cut.topics):
-            self._warnings.append(
-                "the backup has topics of a standby, whose queue progress and schedules are not current until it is "
-                "promoted, and whose transactions may be incomplete; back up the primary cluster instead"
+            copies = self._copies = TopicCopies(
+                self._context, cut.topics, self._files, self._tier_store, self._warnings, timeout_ms=self._timeout_ms
             )
-        await self._copy([copy for topic in cut.topics if not topic.is_compacted for copy in copies[topic.name]], meter)
-        return self._manifest(cut, selected)
+            wanted = {topic.topic_id for topic in cut.topics} - {topic.topic_id for topic in copied}
+            await copies.build_on([*copied, *await self._earlier_topics(wanted, earlier_ids)])
+            meter = Meter("copy", copies.new_offset_count, self._on_progress)
+            # Named queues are the likeliest to be deleted. Brokers postpone compaction until the cut is confirmed.
+            await copies.run(lambda topic: topic.name.startswith(NAMED_QUEUE_PREFIXES), meter)
+            await copies.run(lambda topic: topic.is_compacted, meter)
+            await cut.confirm()
+        await copies.run(lambda _topic: True, meter)
+        return cut, copies
 
     async def _write_section(self, name: str, parts: AsyncIterable[bytes]) -> None:
         self._sections[name] = await self._files.write_section(parts)
 
-    def _copies(self, topic: CutTopic) -> list[PartitionCopy]:
-        copies = []
-        for index, partition in enumerate(topic.partitions):
-            leader = PartitionLeader(self._context, topic.name, topic.topic_id, index, timeout_ms=self._timeout_ms)
-            known = self._context.cache.leader(topic.name, index, topic_id=topic.topic_id)
-            leader_epoch = -1 if known is None else known.leader_epoch
-            offsets = partition.start_offset, partition.end_offset
-            copies.append(PartitionCopy(leader, self._tier_store, *offsets, leader_epoch=leader_epoch))
-        return copies
+    async def _save_definitions(self, cut: Cut) -> None:
+        topic_ids, is_whole_cluster = {topic.name: topic.topic_id for topic in cut.topics}, self._selected is None
+        self._definition_counts = await save_definitions(
+            self._client.admin.routing,
+            self._write_section,
+            topic_ids,
+            self._warnings,
+            is_whole_cluster=is_whole_cluster,
+        )
+        if HIDDEN in self._warnings and is_whole_cluster and not self._excluded:
+            raise BackupRefused(
+                "ACLs hide AMQP definitions from this user, so the backup would lack them",
+                hint="run the backup as a super user, or select topics with --topic or --exclude",
+            )
+        self._definition_counts |= await save_cloud_queues(self._context, self._write_section, topic_ids)
 
-    async def _earlier_topics(self, cut: Cut, earlier_ids: Sequence[str]) -> list[StoredTopic]:
+    async def _earlier_topics(self, wanted: Set[bytes], earlier_ids: Sequence[str]) -> list[StoredTopic]:
         """The newest copy of each topic. A topic that was created again has another ID, and so has none."""
-        wanted = {topic.topic_id for topic in cut.topics}
         found: list[StoredTopic] = []
         for backup_id in reversed(earlier_ids):
             try:
@@ -188,67 +238,35 @@ class _Backup:
                 self._warnings.append(f"an earlier backup is damaged and was not used: {error.message}")
                 break  # older ones may be pruned at any moment
             found += [topic for topic in manifest.topics if topic.topic_id in wanted]
-            wanted -= {topic.topic_id for topic in manifest.topics}
+            wanted = wanted - {topic.topic_id for topic in manifest.topics}
             if not wanted or manifest.facts.selected_topics is None:
                 break
         return found
 
-    async def _build_on(self, earlier: list[StoredTopic], copies: dict[str, list[PartitionCopy]]) -> None:
-        if not earlier:
-            return
-        archive, present = self._files.archive, CompactSet()
-        async for file in archive.store.files(DATA):
-            present.add(file)
-
-        async def build_on(pair: tuple[PartitionCopy, StoredPartition]) -> None:
-            try:
-                await pair[0].build_on(pair[1], archive, present)
-            except BackupDamaged as error:
-                self._warnings.append(f"{pair[0].leader} was copied again, because {error.message}")
-            if pair[0].earlier is not None:
-                with suppress(LogClusterError):  # a partition without new records needs no leader
-                    self._warnings.extend(await pair[0].known_damage())
-
-        pairs = (pair for topic in earlier for pair in zip(copies[topic.name], topic.partitions, strict=False))
-        await for_each(pairs, build_on, count_max=LOOKUPS_MAX)
-
-    async def _copy(self, copies: list[PartitionCopy], meter: Meter) -> None:
-        async def run(copy: PartitionCopy) -> None:
-            start_offset, leader = copy.start_offset, copy.leader
-            self._stored[leader.topic, leader.partition] = await copy.run(self._files, meter)
-            if copy.start_offset > start_offset:
-                self._warnings.append(
-                    f"{leader} starts at offset {copy.start_offset}: earlier records were deleted during the backup"
-                )
-
-        await for_each(copies, run, count_max=COPIES_MAX)
-
-    def _manifest(self, cut: Cut, selected: tuple[str, ...] | None) -> Manifest:
-        topics = tuple(
-            StoredTopic(
-                topic.name,
-                topic.topic_id,
-                topic.replication_factor,
-                dict(topic.config),
-                tuple(self._stored[topic.name, index] for index in range(len(topic.partitions))),
+    def _manifest(self, cut: Cut, topics: tuple[StoredTopic, ...]) -> Manifest:
+        found = [f"topic {name!r} is not in the backup, because it is being restored" for name in cut.left_out]
+        if any(topic.standby_source for topic in cut.topics):
+            found.append(
+                "the backup has topics of a standby, whose queue progress and schedules are not current until it is "
+                "promoted, and whose transactions may be incomplete; back up the primary cluster instead"
             )
-            for topic in cut.topics
-        )
-        lists = [*self._sections.values(), *(partition.data for partition in self._stored.values())]
-        warnings = self._warnings[:WARNINGS_MAX]
-        if len(self._warnings) > WARNINGS_MAX:
-            warnings.append(f"and {len(self._warnings) - WARNINGS_MAX} more warnings")
+        found = [*dict.fromkeys([*self._warnings, *found])]
+        warnings = found[:WARNINGS_MAX]
+        if len(found) > WARNINGS_MAX:
+            warnings.append(f"and {len(found) - WARNINGS_MAX} more warnings")
+        lists = [partition.data for topic in topics for partition in topic.partitions]
         facts = BackupFacts(
             backup_id=self._files.backup_id,
             cluster_id=cut.cluster_id,
             time_ms=cut.time_ms,
-            selected_topics=selected,
+            selected_topics=self._selected,
             topics=tuple(topic.name for topic in topics),
-            partition_count=len(self._stored),
-            size_bytes=sum(data.size_bytes for data in lists),
+            partition_count=len(lists),
+            size_bytes=sum(data.size_bytes for data in (*self._sections.values(), *lists)),
             written_bytes=self._files.written_bytes,
             counts={**cut.counts, **self._definition_counts},
             warnings=tuple(warnings),
             left_out_topics=cut.left_out,
+            excluded_patterns=self._excluded,
         )
         return Manifest(facts, self._sections, topics)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Final, TypeVar
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.connections import Stubs
 from logcluster.client.context import Context
 from logcluster.model.errors import BackupRefused, LeaderNotAvailable, LogClusterError, RequestTimedOut
+from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import FindDeletedTopicsRequest
 
 Result = TypeVar("Result")
 ATTEMPT_MS: Final = 10_000
@@ -22,9 +24,13 @@ class PartitionLeader:
 
     Args:
         timeout_ms: how long one request is retried.
+
+    Attributes:
+        is_deleted: a request has failed because the topic was deleted.
     """
 
     def __init__(self, context: Context, topic: str, topic_id: bytes, partition: int, *, timeout_ms: int) -> None:
+        self.is_deleted = False
         self.context = context
         self.topic = topic
         self.topic_id = topic_id
@@ -33,6 +39,15 @@ class PartitionLeader:
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"
+
+    @contextmanager
+    def unless_deleted(self) -> Iterator[None]:
+        """End the block without an error if a request finds the topic deleted."""
+        try:
+            yield
+        except BackupRefused:
+            if not self.is_deleted:
+                raise
 
     async def ask(self, send: Callable[[Stubs, int], Awaitable[Result]]) -> Result:
         """Call `send` with the leader's stubs and a timeout, until it succeeds.
@@ -61,7 +76,10 @@ class PartitionLeader:
             except LogClusterError:
                 now_ms = context.clock.monotonic_ms()
                 failed_at_ms = failed_at_ms or now_ms
-                if now_ms - failed_at_ms > GONE_MS and context.cache.is_gone(self.topic, self.topic_id):
+                if context.cache.is_gone(self.topic, self.topic_id) and (
+                    now_ms - failed_at_ms > GONE_MS or await self._has_committed_deletion()
+                ):
+                    self.is_deleted = True
                     raise BackupRefused(
                         f"topic {self.topic!r} was deleted while it was being copied", hint="run the command again"
                     ) from None
@@ -81,3 +99,11 @@ class PartitionLeader:
                 waiting_for="progress",
             ) from error
         return result
+
+    async def _has_committed_deletion(self) -> bool:
+        request = FindDeletedTopicsRequest(topic_ids=[self.topic_id])
+        with suppress(LogClusterError):
+            calls = AdminCalls(self.context)
+            found = await calls.ask(lambda stubs: stubs.backup_state.FindDeletedTopics, request, timeout_ms=1_000)
+            return bool(found.topic_ids)
+        return False

@@ -29,6 +29,7 @@ BACKUP_ID: Final = re.compile(r"[0-9]{8}-[0-9]{6}\.[0-9]{3}-[0-9a-f]{8}")
 CHUNK_SIZE_BYTES: Final = 2 << 20
 """A chunk is closed at about this size. Its last batch may take it further."""
 FILE_SIZE_BYTES_MAX: Final = 32 << 20
+_LOSS_WARNINGS: Final = ("earlier records were deleted during the backup", "that ACLs hide from its user")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME_FORMAT: Final = "%Y%m%d-%H%M%S.%f"
 
@@ -106,6 +107,8 @@ class BackupFacts:
     """What an operator should know about this backup."""
     left_out_topics: tuple[str, ...] = ()
     """The topics that are missing because they were being restored. If there are any, the backup is partial."""
+    excluded_patterns: tuple[str, ...] = ()
+    """The patterns of the topics that were excluded on purpose."""
 
 
 class Manifest(NamedTuple):
@@ -114,6 +117,11 @@ class Manifest(NamedTuple):
     facts: BackupFacts
     sections: Mapping[str, ChunkList]
     topics: tuple[StoredTopic, ...]
+
+
+def known_losses(facts: BackupFacts) -> tuple[str, ...]:
+    """What a backup lacks of its cut. Releases up to 0.13.0 only warned of it, where later ones fail."""
+    return tuple(warning for warning in facts.warnings if warning.endswith(_LOSS_WARNINGS))
 
 
 def new_backup_id(now_ms: int, random_bits: int, *, after: str | None) -> str:
@@ -210,6 +218,7 @@ def _facts(value: Any) -> BackupFacts:
         counts={kind: _typed(int, count) for kind, count in value["counts"].items()},
         warnings=_texts(value["warnings"]),
         left_out_topics=_texts(value.get("left_out_topics", ())),
+        excluded_patterns=_texts(value.get("excluded_patterns", ())),
     )
 
 

@@ -13,7 +13,7 @@ from typing import Final
 from logcluster.apps.backup.appending import PartitionAppender, Writer, restored_range
 from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
-from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
+from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest, known_losses
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.selection import choose_backup, older_backups_with_records, topic_names
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt, sections
@@ -152,6 +152,9 @@ class _Restore:
                 f"the backup lacks the topics that were being restored when it was taken: "
                 f"{_listed(facts.left_out_topics)}; restore them from another backup with `--topic NAME`"
             )
+        if names is None and facts.excluded_patterns:
+            self._warnings.append(f"the backup excludes the topics that match {_listed(facts.excluded_patterns)}")
+        self._warnings += [f"the backup is incomplete: {loss}" for loss in known_losses(facts)]
         if names is None and facts.selected_topics is not None:
             names = {name: name for name in facts.selected_topics}
             self._warnings.append("this is a backup of single topics, not of the whole cluster")
@@ -161,7 +164,7 @@ class _Restore:
         definitions = await self._definitions(chosen, is_whole_cluster=names is None)
         cloud_queues = await self._cloud_queues(chosen)
         targets = Targets(self._client, chosen, self._id(names), config, timeout_ms=timeout_ms)
-        await targets.check(is_whole_cluster=names is None, hint=self._hint(names))
+        await targets.check(definitions, is_whole_cluster=names is None, hint=self._hint(names))
         state = await StateRestore.open(
             self._client,
             self._read_section,
@@ -170,6 +173,8 @@ class _Restore:
             mqtt_sections=self._mqtt_sections(targets, is_whole_cluster=names is None),
         )
         await state.check()
+        if not any(map(targets.is_resumed, targets.topics)):
+            await state.require_no_mqtt_state()
         await targets.update_resumed()
         counts: dict[str, int] = {}
         if not targets.is_filled:

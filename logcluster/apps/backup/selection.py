@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from fnmatch import fnmatchcase
 
 from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.manifest import BackupFacts, Manifest, StoredTopic
@@ -18,6 +19,11 @@ def topic_names(topics: Iterable[str] | None) -> tuple[str, ...] | None:
     if not names:
         raise InvalidRequest("the list of topics is empty", hint="pass None for the whole cluster")
     return names
+
+
+def matches(topic: str, patterns: Iterable[str]) -> bool:
+    """Whether a name matches one of the shell patterns."""
+    return any(fnmatchcase(topic, pattern) for pattern in patterns)
 
 
 async def choose_backup(

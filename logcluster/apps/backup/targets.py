@@ -10,16 +10,19 @@ The `restore.id` setting of the topics is the only state of a restore, so it can
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from logcluster.apps.backup.appending import Writer, restored_range
+from logcluster.apps.backup.dependents import RECORDS, find_dependents
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.model.errors import BackupRefused, InvalidConfig, TopicAlreadyExists
+from logcluster.model.errors import BackupRefused, InvalidConfig, TopicAlreadyExists, UnknownTopicOrPartition
+from logcluster.model.routing.entries import Definitions
 from logcluster.runtime.window import for_each
 
 SETTING: Final = "restore.id"
@@ -76,6 +79,7 @@ class Targets:
         self._config = config
         self._timeout_ms = timeout_ms
         self._broker_count = 0
+        self._definitions = Definitions()
 
     def leader(self, target: Target, partition: int) -> PartitionLeader:
         return PartitionLeader(self._context, target.name, target.topic_id, partition, timeout_ms=self._timeout_ms)
@@ -83,20 +87,23 @@ class Targets:
     def is_resumed(self, target: Target) -> bool:
         return target.restore_id == self.restore_id
 
-    async def check(self, *, is_whole_cluster: bool, hint: str) -> None:
+    async def check(self, definitions: Definitions, *, is_whole_cluster: bool, hint: str) -> None:
         """Look at the cluster without changing it.
 
+        Args:
+            definitions: the AMQP definitions that will be restored.
+
         Raises:
-            BackupRefused: a topic has records, or belongs to another restore.
+            BackupRefused: a topic is in use, or belongs to another restore.
         """
-        existing = await self._admin.list_topics()
+        existing, self._definitions = await self._admin.list_topics(), definitions
         self._broker_count = sum(not broker.is_gateway for broker in await self._admin.list_brokers())
 
         async def look(target: Target) -> None:
-            target.existing = existing.get(target.name)
-            if target.existing is not None:
-                setting = (await self._admin.describe_config(target.name)).get(SETTING)
-                target.restore_id = "" if setting is None else setting.value
+            if target.name in existing:
+                with suppress(UnknownTopicOrPartition):
+                    setting = (await self._admin.describe_config(target.name)).get(SETTING)
+                    target.existing, target.restore_id = existing[target.name], "" if setting is None else setting.value
 
         await for_each(self.topics, look, count_max=CALLS_MAX)
         self.is_filled = any(target.restore_id == self.restore_id + _DONE for target in self.topics)
@@ -116,28 +123,25 @@ class Targets:
         self._note_replication()
 
     async def _require_empty(self, names: list[str], *, is_whole_cluster: bool, hint: str) -> None:
-        used: set[str] = set()
-        replaced = {target.name for target in self.topics}
+        replaced = {target.name for target in self.topics}.intersection(names)
+        used = await find_dependents(self._admin, replaced, self._definitions)
 
         async def look(name: str) -> None:
-            starts = await self._admin.list_offsets(name, "earliest")
-            ends = await self._admin.list_offsets(name, "latest", isolation="read_uncommitted")
-            if starts != ends or any((await self._admin.schedules.count(name)).values()):
-                used.add(name)
-            if name in replaced and await self._admin.schedules.list_recurring(name):  # they end with their topic
-                used.add(name)
+            with suppress(UnknownTopicOrPartition):
+                starts = await self._admin.list_offsets(name, "earliest")
+                ends = await self._admin.list_offsets(name, "latest", isolation="read_uncommitted")
+                if starts != ends or any((await self._admin.schedules.count(name)).values()):
+                    used[name] = RECORDS
 
         await for_each(names, look, count_max=CALLS_MAX)
         for target in [target for target in self.topics if target.is_optional and target.name in used]:
-            self.warnings.append(f"dead letters were not restored, because topic {target.name!r} already has records")
+            reason = used.pop(target.name)
+            self.warnings.append(f"dead letters were not restored, because topic {target.name!r} already has {reason}")
             self.topics.remove(target)
-            used.remove(target.name)
         if used:
             first, *others = sorted(used)
-            problem = f"topic {first!r} and {len(others)} more have" if others else f"topic {first!r} has"
-            raise BackupRefused(
-                f"{'the cluster is not empty: ' if is_whole_cluster else ''}{problem} records or schedules", hint=hint
-            )
+            problem = f"topic {first!r} has {used[first]}" + (f", and {len(others)} more are in use" if others else "")
+            raise BackupRefused(f"{'the cluster is not empty: ' if is_whole_cluster else ''}{problem}", hint=hint)
 
     async def _validate(self, target: Target) -> None:
         try:
@@ -185,31 +189,49 @@ class Targets:
         async def create(target: Target) -> None:
             if target.existing is not None and self.is_resumed(target):
                 target.topic_id = target.existing.topic_id
-                return
-            if target.existing is not None:
-                await self._delete_if_empty(target, target.existing)
-            target.topic_id = (await self._create(target)).topic_id
+            else:
+                target.topic_id = (await self._create(target)).topic_id
 
+        await self._delete_if_empty([one for one in self.topics if one.existing and not self.is_resumed(one)])
         await for_each(self.topics, create, count_max=CALLS_MAX)
         self._context.metadata.add_topics(*(target.name for target in self.topics))
 
-    async def _delete_if_empty(self, target: Target, existing: TopicFacts) -> None:
-        """A producer may have written to the topic since it was checked."""
-        restore_id, target.topic_id = self.restore_id + _CHECKING, existing.topic_id
-        await self._admin.alter_topic(target.name, {SETTING: restore_id})
+    async def _delete_if_empty(self, targets: list[Target]) -> None:
+        """Clients may have used the topics since they were checked, so they are closed and checked again."""
+        restore_id, used = self.restore_id + _CHECKING, dict[str, str]()
+
+        async def close(target: Target) -> None:
+            with suppress(UnknownTopicOrPartition):
+                await self._admin.alter_topic(target.name, {SETTING: restore_id})
+                facts = await self._admin.describe_topic(target.name)
+                target.topic_id = facts.topic_id
+                for index in range(len(facts.partitions)):
+                    with (leader := self.leader(target, index)).unless_deleted():
+                        found = await restored_range(leader, Writer(restore_id))
+                        if found.log_start_offset < found.log_end_offset:
+                            used[target.name] = "records"
+
+        async def delete(target: Target) -> None:
+            if target.topic_id:
+                await self._admin.delete_topic(target.name, missing_ok=True, topic_id=target.topic_id)
+                self.warnings.append(f"the empty topic {target.name!r} was replaced")
+
         try:
-            for partition in (await self._admin.describe_topic(target.name)).partitions:
-                found = await restored_range(self.leader(target, partition.partition), Writer(restore_id))
-                if found.log_start_offset < found.log_end_offset:
-                    raise BackupRefused(
-                        f"topic {target.name!r} has received records since the restore began",
-                        hint="stop its producers, delete the topic, and run the restore again",
-                    )
-            await self._admin.delete_topic(target.name)
+            await for_each(targets, close, count_max=CALLS_MAX)
+            used |= await find_dependents(self._admin, {target.name for target in targets}, self._definitions)
+            if used:
+                raise BackupRefused(
+                    f"topic {min(used)!r} has received {used[min(used)]} since the restore began",
+                    hint="stop its clients, delete the topic, and run the restore again",
+                )
+            await for_each(targets, delete, count_max=CALLS_MAX)
         except BaseException:
-            await self._admin.alter_topic(target.name, unset=[SETTING])
+            await for_each(targets, self._open, count_max=CALLS_MAX)
             raise
-        self.warnings.append(f"the empty topic {target.name!r} was replaced")
+
+    async def _open(self, target: Target) -> None:
+        with suppress(UnknownTopicOrPartition):
+            await self._admin.alter_topic(target.name, unset=[SETTING])
 
     async def update_resumed(self) -> None:
         """Apply the given settings to the topics of an earlier attempt, which may have had other settings."""

@@ -10,7 +10,15 @@ from typing import Final
 
 from logcluster.apps.backup.archive import Archive, CompactSet, chunk_lists
 from logcluster.apps.backup.leases import expired_leases
-from logcluster.apps.backup.manifest import BACKUP_ID, DATA, BackupFacts, FileReference, Manifest, manifest_name
+from logcluster.apps.backup.manifest import (
+    BACKUP_ID,
+    DATA,
+    BackupFacts,
+    FileReference,
+    Manifest,
+    known_losses,
+    manifest_name,
+)
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.stores import Location, open_store
 from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest
@@ -32,7 +40,7 @@ class BackupStatus:
     facts: BackupFacts | None
     """The description, or `None` if the manifest cannot be read."""
     problems: tuple[str, ...] = ()
-    """The files that are missing or damaged; at most 20 are named."""
+    """The files that are missing or damaged, of which at most 20 are named, and what else the backup lacks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +111,7 @@ async def verify_backups(
                     problems = await verifier.problems_of(await archive.manifest(status.backup_id))
                 except BackupDamaged as error:
                     problems = (error.message,)
+                problems += known_losses(status.facts)
                 statuses[position] = BackupStatus(backup_id=status.backup_id, facts=status.facts, problems=problems)
     return statuses
 
@@ -152,7 +161,7 @@ async def prune_backups(
     Args:
         location: A folder, or `s3://BUCKET/PREFIX`.
         keep: How many of the newest backups remain. Backups of the whole cluster, and those of each selection of
-            topics, are counted separately. A partial backup never replaces a complete one.
+            topics, are counted separately. A partial backup, or one with exclusions, never replaces a complete one.
         dry_run: Delete nothing.
         verify: Before deleting a backup, check the checksums of the newest backup of each selection.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
@@ -199,14 +208,14 @@ async def prune_backups(
 def _plan(statuses: list[BackupStatus], keep: int) -> tuple[list[str], list[BackupFacts]]:
     """The backups to delete, oldest first, and the newest remaining one of each selection.
 
-    Partial backups are counted apart, and also go once `keep` newer ones are complete. An unreadable one goes once
-    `keep` newer ones cover the whole cluster.
+    Backups that lack something, on purpose or not, are counted apart, and also go once `keep` newer ones are complete.
+    An unreadable one goes once `keep` newer ones cover the whole cluster.
     """
     counts: Counter[tuple[tuple[str, ...] | None, tuple[str, ...]]] = Counter()
     doomed, newest = [], []
     for status in reversed(statuses):
         facts = status.facts
-        selection, left_out = (None, ()) if facts is None else (facts.selected_topics, facts.left_out_topics)
+        selection, left_out = (None, ()) if facts is None else (facts.selected_topics, _lacking(facts))
         if max(counts[selection, left_out], counts[selection, ()]) >= keep:
             doomed.append(status.backup_id)
         elif facts is not None:
@@ -214,6 +223,11 @@ def _plan(statuses: list[BackupStatus], keep: int) -> tuple[list[str], list[Back
             if counts[selection, left_out] == 1:
                 newest.append(facts)
     return doomed[::-1], newest
+
+
+def _lacking(facts: BackupFacts) -> tuple[str, ...]:
+    losses = ("(losses)",) if known_losses(facts) else ()
+    return (*facts.left_out_topics, *(f"--exclude {pattern}" for pattern in facts.excluded_patterns), *losses)
 
 
 async def _require_intact(archive: Archive, backups: list[BackupFacts], on_progress: OnProgress | None) -> None:

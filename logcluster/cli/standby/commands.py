@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.group_text import count_text, time_text
-from logcluster.cli.backup import count_texts, stall_ms, warn
+from logcluster.cli.backup import count_texts, stall_ms, topic_patterns, warn
 from logcluster.cli.command import CommandFailed, ExitCode, OutputFormat, Settings, command, new_group
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.output import done, note, print_facts, print_json, print_table, require_yes
@@ -90,7 +90,9 @@ async def follow(  # noqa: PLR0913 - one argument for each option
         raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN}ms")
     if recopy and not once:
         raise typer.BadParameter("--recopy deletes topics, so it requires --once; afterwards, follow without both")
-    options = standby.FollowOptions(topics=_patterns(topics), exclude=_patterns(exclude), interval_ms=interval_ms)
+    options = standby.FollowOptions(
+        topics=topic_patterns(topics), exclude=topic_patterns(exclude), interval_ms=interval_ms
+    )
     options = _with_source(options, address, source_profile, source_config)
     require_yes(settings, "Delete the matching topics of this cluster that have diverged?", yes=yes or not recopy)
     watch = FollowerWatch()
@@ -105,7 +107,7 @@ async def follow(  # noqa: PLR0913 - one argument for each option
                 source,
                 options,
                 once=once,
-                recopy=_patterns(recopy),
+                recopy=topic_patterns(recopy),
                 timeout_ms=stall_ms(settings),
                 on_status=watch.on_status,
             )
@@ -194,13 +196,6 @@ async def promote(
 
 def _with_json(settings: Settings, as_json: bool) -> Settings:
     return replace(settings, output=OutputFormat.JSON) if as_json else settings
-
-
-def _patterns(texts: list[str] | None) -> tuple[str, ...]:
-    patterns = tuple(part.strip() for text in texts or () for part in text.split(","))
-    if not all(patterns):
-        raise typer.BadParameter("a topic pattern is empty")
-    return patterns
 
 
 def _with_source(options: FollowOptions, address: str | None, profile: str | None, path: Path | None) -> FollowOptions:

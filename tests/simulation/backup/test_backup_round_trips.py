@@ -386,7 +386,7 @@ def test_failed_and_concurrent_backups_leave_the_others_intact(tmp_path):
     assert restored(tmp_path) == expected
 
 
-def test_deletions_during_a_backup_are_reported(tmp_path):
+def test_deletions_during_a_backup_lead_to_a_later_cut(tmp_path):
     async def source(world, client):
         await fill(client, ["a"])
 
@@ -404,11 +404,11 @@ def test_deletions_during_a_backup_are_reported(tmp_path):
             return {"location": store, "on_progress": sizes.append, "full": True}
 
         facts = await create_backup(client, **meddling(lambda: client.admin.delete_records({("a", 0): 25})))
-        assert "a-0 starts at offset 25" in facts.warnings[0]
+        assert facts.warnings == ()
         expected = await logs_of(client)
         await send(client, "a", VALUES)
         with pytest.raises(errors.BackupRefused, match="was deleted"):
-            await create_backup(client, **meddling(lambda: client.admin.delete_topic("a")))
+            await create_backup(client, topics=["a"], **meddling(lambda: client.admin.delete_topic("a")))
         with pytest.raises(errors.UnknownTopicOrPartition):
             await create_backup(client, folder(tmp_path), topics=["a"])
         assert len(await list_backups(folder(tmp_path))) == 1

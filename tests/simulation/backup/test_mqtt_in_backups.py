@@ -108,6 +108,10 @@ def test_an_interrupted_restore_keeps_mqtt_shards_closed_through_a_failover(back
             early = await cluster.connect(name)
             await early.subscribe("#")
             await early.close()
+        with pytest.raises(BackupRefused, match="has MQTT sessions"):
+            await restore_backup(client, backup)
+        for name in ("early-1", "early-2", "early-3"):
+            await client.admin.mqtt.delete_session(name)
         with monkeypatch.context() as patch, pytest.raises(Interrupted):
             patch.setattr(Targets, "open", interrupt)
             await restore_backup(client, backup)

@@ -71,3 +71,25 @@ async def logs_of(client):
         for name, topic in (await client.admin.list_topics()).items()
         for partition in topic.partitions
     }
+
+
+FINISHING = {"queue.group": "workers", "queue.delete.finished": "true", "queue.delete.delay.ms": 0}
+"""The settings of a topic that deletes its finished jobs at once."""
+
+
+async def work(client, count, *, topic="jobs"):
+    """Finish jobs, and write each to the topic `results`."""
+    async with client.producer() as producer, client.queue(topic, group="workers") as queue:
+        while count:
+            jobs = await queue.read(count)
+            count -= len(jobs)
+            await producer.send_many("results", [job.value for job in jobs])
+            await queue.ack(jobs)
+
+
+async def values_of(client, topic):
+    return [record[3] for record in (await log_of(client, topic))[2]]
+
+
+async def start_of(client, topic):
+    return (await client.admin.list_offsets(topic, "earliest"))[0]

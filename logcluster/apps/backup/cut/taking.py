@@ -201,8 +201,8 @@ async def take_cut(
     Args:
         write_section: stores a section. After a failed attempt, it is called again with the same name.
         topics: only these topics, with their offsets, queues, schedules and dead-letter topics. None selects all.
-        selects: instead of `topics`, whether a topic is wanted. The others need no leader, and the cluster-wide state
-            is included.
+        selects: whether a topic is wanted; the others need no leader. Without `topics`, the cluster-wide state is
+            included.
         owner: a cut ends any unfinished one of the same owner, instead of waiting for it.
         timeout_ms: no new attempt starts after this time.
 
@@ -213,7 +213,9 @@ async def take_cut(
     context = client._open()
     lease, checked = _Lease(context, owner), topics or ()
     if selects is not None:
-        checked = [*filter(selects, await client.admin.list_topics()), GROUP_TOPIC]  # never empty
+        topics = None if topics is None else [*filter(selects, topics)]
+        names = await client.admin.list_topics() if topics is None else topics
+        checked = [*filter(selects, names), GROUP_TOPIC]  # never empty
     try:
         async with TaskScope("backup-lease") as renewals:
             renewals.spawn(lease.run_renewals(), name="renewals")
@@ -301,10 +303,13 @@ async def _export(
     def read_state(topic: str, kinds: Sequence[bytes]) -> AsyncIterator[list[Pair]]:
         return lease.read_state(assembly.shards.get(topic, ()), kinds)
 
-    topics = assembly.finish(wanted if selection.selects is None else assembly.selected(selection.selects))
+    selected = None if selection.selects is None else assembly.selected(selection.selects)
+    topics = assembly.finish(selected if wanted is None else wanted)
     if wanted is not None:
         letters = await find_dead_letter_topics(read_state, {topic.topic_id for topic in topics}, settings)
-        topics = assembly.finish({*wanted, *filter(assembly.has_topic, letters)})
+        topics = assembly.finish(
+            {*wanted, *filter(assembly.has_topic, letters if selected is None else letters & selected)}
+        )
     time_ms = max(response.time_ms for response in marks.values())
     export = StateExport(
         write_section,

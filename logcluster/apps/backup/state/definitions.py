@@ -29,6 +29,7 @@ from logcluster.wire.gen.logcluster.v1.routing_entries_pb2 import RoutingDefinit
 from logcluster.wire.routing_entries import definitions_from_proto
 from logcluster.wire.routing_messages import definition_pages, joined
 
+HIDDEN: Final = "ACLs hide AMQP definitions from the user, so they are not copied"
 _PAGE_KEY: Final = b"page"
 _WARNINGS_MAX: Final = 20
 _COUNTED: Final = {"exchange": "amqp_exchanges", "queue": "amqp_queues", "binding": "amqp_bindings"}
@@ -50,7 +51,7 @@ async def save_definitions(
     except UnsupportedVersion:
         return {}
     if listing.is_partial:
-        warnings.append("the backup lacks the AMQP definitions that ACLs hide from its user")
+        warnings.append(HIDDEN)
     # They are read after the cut, so a queue may be newer than the topic of its name.
     topics = {queue.topic for queue in listing.queues if queue.topic_id == topic_ids.get(queue.topic, b"")}
     saved = with_topics(declarable(listing), topics, with_all_exchanges=is_whole_cluster)

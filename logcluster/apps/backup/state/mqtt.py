@@ -185,6 +185,18 @@ class MqttRestore:
             )
         return ["the MQTT sessions and retained messages that the cluster had were replaced"] if count else []
 
+    async def require_empty(self) -> None:
+        """Raise `BackupRefused` unless the cluster is known to have no sessions and no retained messages."""
+        admin = MqttAdmin(self._context)
+        if not self._shard_count or not (await admin._find()).shards:
+            return
+        page = await admin.sessions(limit=1)
+        if page.count or page.unavailable or (await admin.retained(limit=1)).messages:
+            raise BackupRefused(
+                "the cluster is not empty: it has MQTT sessions or retained messages, which the restore would replace",
+                hint="restore into a new cluster before MQTT clients connect, or delete them with `logcluster mqtt`",
+            )
+
     async def run(
         self, partitions: Mapping[TopicIdPartition, RestoredPartition], last_topic_id: bytes, standby_source: str = ""
     ) -> dict[str, int]:

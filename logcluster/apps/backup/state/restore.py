@@ -155,6 +155,10 @@ class StateRestore:
         await self._settings.run(validate_only=True, except_groups=queues)
         self.warnings += await self._mqtt.check()
 
+    async def require_no_mqtt_state(self) -> None:
+        """Raise `BackupRefused` if `import_mqtt` would replace sessions or retained messages."""
+        await self._mqtt.require_empty()
+
     @property
     def needs_survey(self) -> bool:
         """Whether every partition must pass through `survey` before the first call of `partition`."""

@@ -156,6 +156,10 @@ class Lifetimes:
                 self._checks = sorted({entry for entry in self._checks if self._is_current(*entry)})
             self._set_timer(check_ms)
 
+    def _is_closed(self, topic_id: TopicId) -> bool:
+        topic = self._environment.loader.image.topics.get(topic_id)
+        return topic is not None and bool(topic.config.get("restore.id"))
+
     def _is_current(self, check_ms: int, topic_id: TopicId) -> bool:
         return topic_id in self._lifetimes and self._lifetimes[topic_id].check_ms == check_ms
 
@@ -180,7 +184,11 @@ class Lifetimes:
                 lifetime = self._lifetimes[topic_id]
                 assert lifetime.leader_epoch is not None
                 lifetime.check_ms = None
-                self._check(topic_id, lifetime.leader_epoch)
+                if self._is_closed(topic_id):  # nobody can use it yet
+                    self.use(topic_id)
+                    self.check_in(topic_id, RETURN_MS)
+                else:
+                    self._check(topic_id, lifetime.leader_epoch)
                 count += 1
         if self._checks:
             self._set_timer(max(self._checks[0][0], now_ms + CHECK_PAUSE_MS))

@@ -1,0 +1,59 @@
+"""Finds the state that would be lost with topics that have no records. Such topics are not empty."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from contextlib import suppress
+from typing import Final
+
+from logcluster.apps.routing.entries import ends_of, key_of
+from logcluster.client.admin.cluster import Admin
+from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition, UnsupportedVersion
+from logcluster.model.routing.entries import RESOURCE_PREFIXES, Definitions
+from logcluster.runtime.window import for_each
+
+RECORDS: Final = "records or schedules"
+_CALLS_MAX: Final = 16
+
+
+async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions) -> dict[str, str]:
+    """Name something that depends on each of the topics, for those that have any.
+
+    Args:
+        restored: the AMQP definitions that the restore brings back.
+    """
+    found: dict[str, str] = {}
+    if not topics:
+        return found
+
+    async def look_at_group(group: str) -> None:
+        with suppress(GroupIdNotFound):
+            for topic, _ in await admin.groups.offsets(group):
+                if topic in topics:
+                    found[topic] = f"committed offsets of group {group!r}"
+
+    async def look_at_schedules(topic: str) -> None:
+        with suppress(UnknownTopicOrPartition):
+            if any((await admin.schedules.count(topic)).values()) or await admin.schedules.list_recurring(topic):
+                found[topic] = RECORDS
+
+    await for_each([one.group for one in await admin.groups.list()], look_at_group, count_max=_CALLS_MAX)
+    for queue in await admin.queues.list():
+        # A named queue's own group has the name of its topic, and comes back with it.
+        if queue.topic in topics and queue.group != queue.topic:
+            found[queue.topic] = f"queue progress of group {queue.group!r}"
+    if any(topic.startswith(RESOURCE_PREFIXES) for topic in topics):
+        with suppress(UnsupportedVersion):
+            found |= _other_bindings(await admin.routing.definitions(), topics, restored)
+    await for_each(sorted(topics), look_at_schedules, count_max=_CALLS_MAX)
+    return found
+
+
+def _other_bindings(present: Definitions, topics: Set[str], restored: Definitions) -> dict[str, str]:
+    kept = set(map(key_of, restored.bindings))
+    queue_topics = {key_of(queue): queue.topic for queue in present.queues if queue.topic in topics}
+    return {
+        queue_topics[ends_of(binding)[1]]: f"a binding that the backup lacks ({key_of(binding)})"
+        for binding in present.bindings
+        if ends_of(binding)[1] in queue_topics and key_of(binding) not in kept
+    }
