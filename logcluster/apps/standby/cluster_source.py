@@ -9,6 +9,7 @@ from typing import Final
 
 from logcluster.apps.backup.appending import Writer, restored_range
 from logcluster.apps.backup.cut import CutTopic, take_cut
+from logcluster.apps.backup.holding import RecordHold
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
 from logcluster.apps.backup.state.definitions import save_definitions
@@ -62,6 +63,7 @@ class ClusterSource:
         self._standby_id = standby_id
         self._client = client
         self._context = client._open()
+        self._hold = RecordHold(self._context)
 
     async def cluster_id(self) -> str:
         """Ask a broker, which also shows that the cluster can be reached."""
@@ -125,6 +127,10 @@ class ClusterSource:
             if head is not None and head.source_id == cluster_id and not head.is_following:
                 return await read_removals(self._client, head)
         return ()
+
+    async def hold(self, offsets: Mapping[SourcePartition, int]) -> None:
+        """See `Source.hold`."""
+        await self._hold.set((one.topic_id, one.partition, offset) for one, offset in offsets.items())
 
     def leader_id(self, partition: SourcePartition) -> int | None:
         """See `Source.leader_id`."""
@@ -207,8 +213,9 @@ async def _with_open_transactions(leaders: Sequence[PartitionLeader], writer: Wr
     found: list[PartitionLeader] = []
 
     async def probe(leader: PartitionLeader) -> None:
-        if (await restored_range(leader, writer)).open_transaction_count:
-            found.append(leader)
+        with leader.unless_deleted():
+            if (await restored_range(leader, writer)).open_transaction_count:
+                found.append(leader)
 
     await for_each(leaders, probe, count_max=4 * CALLS_MAX)
     return found

@@ -6,8 +6,9 @@ from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from typing import Final
 
-from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.backup.cut import CutPartition, CutTopic
 from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.selection import matches
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection
 from logcluster.apps.backup.state.translation import RestoredPartition
@@ -20,7 +21,7 @@ from logcluster.apps.standby.source import Source, SourceCut, SourcePartition
 from logcluster.apps.standby.stream import Flow, Stream
 from logcluster.apps.standby.topics import TopicMirror
 from logcluster.apps.standby.tracks import Track, diverged
-from logcluster.apps.standby.values import TopicStatus, matches
+from logcluster.apps.standby.values import TopicStatus
 from logcluster.client.client import Client
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -144,8 +145,25 @@ class Copier:
         is_whole_cluster = not journal.head.options.topics
         if is_whole_cluster and not journal.head.links:
             await check_has_users(self._client, state.read)
+        links = journal.head.links
+        lasting = [one for one in topics if one.name not in links or links[one.name].source_id == one.topic_id.hex()]
+        if len(lasting) < len(topics) and journal.head.seal is not None:
+            # A topic that was created again needs the name of its predecessor, whose results are copied first.
+            await self._copy_records(lasting, cut, ends)
+        await self._copy_records(topics, cut, ends, state if is_whole_cluster and topics else None)
+        await self._seal(topics, state, cut.time_ms)
+        return topics
+
+    async def _copy_records(
+        self,
+        topics: Sequence[CutTopic],
+        cut: SourceCut,
+        ends: Mapping[SourcePartition, int],
+        rights: _State | None = None,
+    ) -> None:
+        stream = self._stream
         marks = {
-            SourcePartition(topic.name, topic.topic_id, index): mark.end_offset
+            SourcePartition(topic.name, topic.topic_id, index): mark
             for topic in topics
             for index, mark in enumerate(topic.partitions)
         }
@@ -153,12 +171,10 @@ class Copier:
         await self._topics.run(topics)
         await self._open([partition for partition in marks if partition not in stream.flows], cut.is_consistent)
         self._aim(topics, marks, ends, cut.time_ms)
-        if is_whole_cluster and topics:
-            await self._metadata.run(state.read, await self._returned())
+        if rights is not None:
+            await self._metadata.run(rights.read, await self._returned())
         if (error := await stream.reach_marks()) is not None:
             raise SourceFailed(error)
-        await self._seal(topics, state, cut.time_ms)
-        return topics
 
     async def _cut(self, state: _State) -> SourceCut:
         clock, head = self._context.clock, self._journal.head
@@ -240,20 +256,21 @@ class Copier:
     def _aim(
         self,
         topics: Sequence[CutTopic],
-        marks: Mapping[SourcePartition, int],
+        marks: Mapping[SourcePartition, CutPartition],
         ends: Mapping[SourcePartition, int],
         time_ms: int,
     ) -> None:
         """Give each track its mark. `ends` are the offsets that had been copied before the cut."""
         head = self._journal.head
         overdue = {topic.name for topic in topics if _may_have_lost_tombstones(topic, head, time_ms)}
-        for partition, mark in marks.items():
+        for partition, (start_offset, mark) in marks.items():
             if mark < ends.get(partition, 0):
                 reason = f"the source's partition {partition.partition} ends at offset {mark}, before {ends[partition]}"
                 raise diverged(partition.topic, reason)
             track = self._stream.flows[partition].track
             # Before the first seal there is nothing to promote, so no marker has to wait.
-            track.aim(mark, is_safe=head.seal is None)
+            track.aim(mark, is_safe=head.seal is None, start_offset=start_offset)
+            track.has_seal = head.seal is not None
             track.needs_every_offset = partition.topic in overdue
         self._stream.route()
 
@@ -270,6 +287,7 @@ class Copier:
         warnings = (*self._metadata.warnings, *lowered, *self._source_warnings, *self._topics.warnings.values())
         await journal.write(
             seal=seal,
+            **self._topics.deletions(),
             owned=await self._metadata.store_owned(),
             topics=self.topic_statuses(),
             problem=None,
@@ -281,6 +299,7 @@ class Copier:
         for flow in stream.flows.values():
             flow.track.on_applied()
         await self._offsets.run(offsets, partitions)
+        await self._topics.finish_deletions()
         await journal.trim()
 
 

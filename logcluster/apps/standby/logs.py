@@ -72,6 +72,10 @@ class StandbyLog:
         return self._appender.end_offset
 
     @property
+    def has_records(self) -> bool:
+        return self._start_offset < self.end_offset
+
+    @property
     def committed_offset(self) -> int:
         return self._appender.committed_offset
 

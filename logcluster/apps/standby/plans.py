@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.backup.selection import matches
 from logcluster.apps.standby.head import Head, Link
 from logcluster.apps.standby.tracks import OWN_TOPIC, diverged, vanished
-from logcluster.apps.standby.values import FollowOptions, matches
+from logcluster.apps.standby.values import FollowOptions
 from logcluster.core.metadata.standby_topics import STALE
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import StandbyRefused

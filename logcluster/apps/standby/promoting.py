@@ -35,6 +35,8 @@ from logcluster.record.header import iterate_headers
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ClearStateRequest
 
+STRICT_ROUNDS: Final = 3
+ROUNDS_MAX: Final = 30
 FORCE_HINT: Final = (
     "if the source is lost, run `logcluster standby promote --force`, which gives up what has not been copied"
 )
@@ -118,13 +120,20 @@ async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeou
     """Catch up while the source is in use, and then until a cut has only topics that were frozen before it."""
     frozen: set[tuple[TopicId, int]] | None = None
     try:
-        while True:
+        for round_number in range(ROUNDS_MAX):
             topics = await follower.copy_cut(timeout_ms)
             shapes = {(topic.topic_id, len(topic.partitions)) for topic in topics}
-            if frozen is not None and shapes <= frozen:
+            new = [topic for topic in topics if (topic.topic_id, len(topic.partitions)) not in (frozen or ())]
+            if round_number >= STRICT_ROUNDS:  # where queues come and go, every cut has new ones
+                new = [topic for topic in new if any(mark.end_offset for mark in topic.partitions)]
+            if round_number and not new:
                 return await follower.stop_copying()
             frozen = shapes
             await source.freeze(topics, own_id, timeout_ms=timeout_ms)
+        raise StandbyRefused(
+            f"clients of the source keep creating topics or queues, such as {new[0].name!r}",
+            hint="stop those clients, or follow with `--exclude PATTERN` first",
+        )
     except StandbyFenced:
         raise
     except LogClusterError as error:

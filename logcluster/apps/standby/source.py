@@ -100,6 +100,9 @@ class Source(Protocol):
     async def copied_from(self, cluster_id: str) -> Sequence[MetadataRecord]:
         """Return the rights and settings that the source copied as that cluster's standby, in the form of removals."""
 
+    async def hold(self, offsets: Mapping[SourcePartition, int]) -> None:
+        """Ask the source, if it can, to keep the records from these offsets on for a minute. It never raises."""
+
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known. `cut`, and a `fetch` that fails, bring this up to date."""
 

@@ -22,6 +22,7 @@ GATHER_MS: Final = 20
 """The pause after a small fetch, so that a trickle of records does not cost a request each."""
 POLL_MS: Final = 10
 RETRY_MS: Final = 200
+HOLD_INTERVAL_MS: Final = 2_000
 STALL_MS: Final = 1_000
 """A partition that fails for this long may have been deleted, which only a new cut can show."""
 
@@ -69,10 +70,12 @@ class Stream:
         self._turn = 0
         self._staging_count = 0
         self._scope.spawn(self._run_routing(), name="routing")
+        self._scope.spawn(self._run_holds(), name="holds")
 
     async def close(self) -> None:
         """Stop fetching."""
         await self._scope.close()
+        await self._source.hold({})
 
     def route(self) -> None:
         """Assign each partition to the fetches from its leader."""
@@ -99,6 +102,8 @@ class Stream:
         started_ms, pending = self._clock.monotonic_ms(), list(self.flows.values())
         while (pending := [flow for flow in pending if not flow.is_durable]) or self._staging_count:
             for flow in pending:
+                if flow.track.is_overtaken and not flow.track.has_reached_mark:
+                    return OffsetNotAvailable(f"records of {flow.track.partition} were deleted before they were copied")
                 is_failing = flow.error is not None and not flow.track.has_reached_mark
                 if is_failing and self._clock.monotonic_ms() - max(flow.failed_ms, started_ms) >= STALL_MS:
                     return flow.error
@@ -126,6 +131,11 @@ class Stream:
         while True:
             await self._clock.sleep_ms(RETRY_MS)
             self.route()
+
+    async def _run_holds(self) -> None:
+        while True:
+            await self._clock.sleep_ms(HOLD_INTERVAL_MS)
+            await self._source.hold({partition: flow.log.committed_offset for partition, flow in self.flows.items()})
 
     async def _run_fetches(self, leader_id: int) -> None:
         while True:
@@ -179,7 +189,8 @@ class Stream:
             await self.staged.add(staged_entry(flow.log, taken.staged, taken.start_offset))
             self._staging_count -= 1
         if taken.direct:
-            await flow.log.append(taken.direct, start_offset=0 if taken.staged else taken.start_offset)
+            waits = taken.staged or (flow.track.has_seal and flow.log.has_records)
+            await flow.log.append(taken.direct, start_offset=0 if waits else taken.start_offset)
 
     def _note_silence(self, flow: Flow) -> None:
         """The source has nothing more. That is a fault only below the mark."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.backup.selection import matches
 from logcluster.apps.backup.targets import CALLS_MAX, fit_replication
 from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import Journal
 from logcluster.apps.standby.plans import Existing, Recopy, plan_topics
-from logcluster.apps.standby.values import matches
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
@@ -23,6 +23,7 @@ from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.admin_pb2 import AlterTopicConfigRequest
 
 _TIERING_PREFIXES: Final = ("remote.", "local.retention.")
+_DELETED: Final = "because the source has deleted it"
 
 logger = logging.getLogger("logcluster.standby")
 
@@ -81,6 +82,8 @@ class TopicMirror:
         self._existing: dict[str, Existing] = {}
         self._mirrored: dict[str, object] | None = None
         self._broker_count = 0
+        self._doomed: dict[str, str] = {}
+        """The copies of deleted topics that the sealed cut still needs, with their IDs."""
 
     async def run(self, topics: Sequence[CutTopic]) -> None:
         """Give each topic a link in the journal, and a copy with the same partitions and settings.
@@ -97,11 +100,19 @@ class TopicMirror:
         dropped, links, recopied = plan_topics(
             topics, self._existing, journal.head, own_id=client.cluster_id or "", recopy=self._recopy
         )
-        unfinished = journal.head.dropped
+        unfinished, seal = journal.head.dropped, journal.head.seal
+        self._doomed = {
+            name: topic_id
+            for name, topic_id in dropped.items()
+            if seal is not None and topic_id in seal.marks and name in journal.head.links and name not in shapes
+        }
+        for name in self._doomed:
+            del dropped[name]
+            links[name] = journal.head.links[name]
         # A promotion completes these deletions, so a follower that is delayed from here on deletes nothing in use.
         await journal.write(dropped=dropped, links=dict(links))
         self._recopy.done.update(recopied)
-        reasons = {name: "because the source has deleted it" for name in dropped if name not in unfinished}
+        reasons = {name: _DELETED for name in dropped if name not in unfinished}
         reasons |= {name: f"to copy it again: {reason}" for name, reason in recopied.items()}
         await delete_topics(client, dropped, reasons)
 
@@ -120,6 +131,19 @@ class TopicMirror:
             if is_own and name not in shapes and matches(name, self._recopy.patterns):
                 self.warnings[name] = f"topic {name!r} is not copied from the source, so it is kept, and is writable"
         self._mirrored = shapes
+
+    def deletions(self) -> dict[str, Any]:
+        """The changes to the head that give up the copies of deleted topics. They belong to the next seal."""
+        head = self._journal.head
+        links = {name: link for name, link in head.links.items() if name not in self._doomed}
+        return {"dropped": {**head.dropped, **self._doomed}, "links": links}
+
+    async def finish_deletions(self) -> None:
+        """Delete the topics that the seal has given up."""
+        if self._doomed:
+            await delete_topics(self._client, self._doomed, dict.fromkeys(self._doomed, _DELETED))
+            await self._journal.write(dropped={})
+            self._doomed = {}
 
     async def _with_fallback(
         self, topic: CutTopic, change: Callable[[CutTopic, int, dict[str, str]], Awaitable[None]]

@@ -3,6 +3,9 @@
 A log cannot be truncated, so a marker may reach it only when the whole transaction is durable on the standby. That is
 so for the markers below the marks of a sealed cut. Abort markers wait too: once compaction has removed a commit marker,
 any later marker stands for it.
+
+What became of records that the source has deleted may lie beyond any older cut. They are therefore skipped only below
+the log start offset of the cut that is being copied.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ _NO_PRODUCER_ID: Final = RESTORED_PRODUCER_ID_MIN - 1
 
 
 class Taken(NamedTuple):
-    """Batches for the log, and those after them for the journal. The log starts at `start_offset` once it has both."""
+    """Batches for the log, and those after them for the journal. A seal lets the log start at `start_offset`."""
 
     direct: bytes = b""
     staged: bytes = b""
@@ -64,8 +67,11 @@ class Track:
         tail: the last batch of the standby's log, until it has been compared with the source's.
         safe_offset: markers below it may go to the log.
         mark: the partition's end at the cut that is being copied.
+        cut_start_offset: the partition's log start offset at that cut.
         direct_offset: the offset after the batches that went to the log. Those from there on are staged.
         is_blocked: nothing more can be taken before the next cut or seal.
+        is_overtaken: the source has deleted records since the cut that were not copied.
+        has_seal: the standby has a sealed cut, which may count the log's records as unprocessed.
         needs_every_offset: compaction may have removed a tombstone that was not copied, so a gap is a divergence.
     """
 
@@ -75,9 +81,12 @@ class Track:
     tail: bytes = b""
     safe_offset: int = 0
     mark: int = 0
+    cut_start_offset: int = 0
     direct_offset: int = 0
     source_end_offset: int = 0
     is_blocked: bool = False
+    is_overtaken: bool = False
+    has_seal: bool = True
     needs_every_offset: bool = False
     _source_start_offset: int = 0
     _last_epoch: int = -1
@@ -96,9 +105,10 @@ class Track:
         offset = max(self.end_offset - bool(self.tail), self._source_start_offset)
         return Wanted(self.partition, offset, self._last_epoch, self.stable_offset)
 
-    def aim(self, mark: int, *, is_safe: bool) -> None:
+    def aim(self, mark: int, *, is_safe: bool, start_offset: int = 0) -> None:
         """Copy up to a new cut. With `is_safe`, its markers need not wait for the seal."""
         self.mark, self.is_blocked = mark, self._is_staging and self.end_offset >= mark
+        self.cut_start_offset, self.is_overtaken = max(self.cut_start_offset, start_offset), False
         self.source_end_offset = max(self.source_end_offset, mark)
         if is_safe:
             self.safe_offset = max(self.safe_offset, mark)
@@ -124,6 +134,9 @@ class Track:
                     f"the batch at offset {header.base_offset} of {self.partition} has an invalid checksum"
                 )
         self.source_end_offset = max(self.source_end_offset, fetched.end_offset)
+        if fetched.start_offset > max(self.end_offset, self.cut_start_offset):
+            self.is_blocked = self.is_overtaken = True
+            return Taken()
         if fetched.start_offset > self.wanted().offset:
             self._source_start_offset, self._last_epoch, self.tail = fetched.start_offset, -1, b""
             if fetched.start_offset != fetched.end_offset:
@@ -192,7 +205,8 @@ class Track:
                 base_offset=offset - 1,
                 stable_offset=offset,
             )
-        self._add(filler, offset, direct, staged)
+        # The marker would show the records before it as committed, until the log start offset hides them.
+        self._add(filler, offset, staged if self._has_transactions and self.has_seal else direct, staged)
 
     def _compare(self, data: bytes, header: BatchHeader) -> None:
         own = read_header(self.tail)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from fnmatch import fnmatchcase
 from typing import Literal
+
+from logcluster.apps.backup.selection import matches
 
 State = Literal[
     "none", "copying", "following", "stalled", "stopped", "diverged", "switching", "promoting", "promoted", "demoted"
@@ -33,11 +34,6 @@ class FollowOptions:
     def selects(self, topic: str) -> bool:
         """Whether a topic is followed."""
         return (not self.topics or matches(topic, self.topics)) and not matches(topic, self.exclude)
-
-
-def matches(topic: str, patterns: tuple[str, ...]) -> bool:
-    """Whether a name matches one of the shell patterns."""
-    return any(fnmatchcase(topic, pattern) for pattern in patterns)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

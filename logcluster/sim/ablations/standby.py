@@ -70,7 +70,7 @@ ABLATIONS: Final = (
         "a cut is sealed only when the standby has all records up to its marks",
         "P1",
         ("standby-log-differs", "standby-record-lost", "standby-offset-ahead", *_TORN),
-        Edit(Copier.copy_cut, "(error := await stream.reach_marks())", "(error := None)"),
+        Edit(Copier._copy_records, "(error := await stream.reach_marks())", "(error := None)"),
         Edit(Copier._seal, "await stream.reach_logs()", "pass"),
     ),
     _ablation(

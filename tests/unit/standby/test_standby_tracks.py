@@ -20,9 +20,9 @@ def marker(offset, kind=ControlType.COMMIT):
     )
 
 
-def aimed(mark, *, end_offset=0, is_safe=False, **fields):
+def aimed(mark, *, end_offset=0, is_safe=False, start_offset=0, **fields):
     track = Track(PARTITION, end_offset, end_offset, **fields)
-    track.aim(mark, is_safe=is_safe)
+    track.aim(mark, is_safe=is_safe, start_offset=start_offset)
     return track
 
 
@@ -61,11 +61,27 @@ def test_a_gap_before_the_mark_is_padded():
 
 @pytest.mark.parametrize("end_offset", [0, 100], ids=["unknown end", "known end"])
 def test_a_log_start_inside_a_batch_keeps_that_batch(end_offset):
-    track = aimed(9)
+    track = aimed(9, start_offset=6)
     assert take(track, start_offset=6, end_offset=end_offset) == Taken()
     assert track.wanted().offset == 6
     taken = take(track, batch(5, b"a", b"b"), start_offset=6)
     assert (offsets(taken), taken.start_offset) == ([[4, 5], []], 6)
+
+
+def test_records_that_were_deleted_after_the_cut_are_not_skipped_until_the_next():
+    track = aimed(9, end_offset=2)
+    assert take(track, start_offset=6) == Taken()
+    assert track.is_overtaken and track.is_blocked and track.wanted().offset == 2
+    track.aim(9, is_safe=False, start_offset=6)
+    take(track, start_offset=6)
+    assert offsets(take(track, batch(6, b"a"), start_offset=6)) == [[5, 6], []]
+
+
+def test_the_marker_that_covers_deleted_transactions_waits_for_the_seal():
+    track = aimed(9, start_offset=6)
+    take(track, batch(0, b"a", producer_id=1, producer_epoch=0, attributes=TRANSACTIONAL_FLAG))
+    take(track, start_offset=6)
+    assert offsets(take(track, batch(6, b"a"), start_offset=6)) == [[], [5, 6]]
 
 
 def test_an_empty_batch_across_the_log_end_becomes_padding():

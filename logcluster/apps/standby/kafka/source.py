@@ -67,6 +67,9 @@ class KafkaSource:
         """Nothing: Kafka is never a standby."""
         return ()
 
+    async def hold(self, offsets: Mapping[SourcePartition, int]) -> None:
+        """Kafka cannot postpone a deletion."""
+
     def leader_id(self, partition: SourcePartition) -> int | None:
         """The broker to fetch from, as far as is known."""
         leader = self._cluster.leader(partition)
