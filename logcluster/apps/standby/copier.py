@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from logcluster.apps.backup.cut import CutPartition, CutTopic
@@ -106,6 +107,7 @@ class Copier:
         self._metadata = MetadataMirror(client, journal)
         self._offsets: OffsetMirror | None = None
         self._source_warnings: tuple[str, ...] = ()
+        self._has_missed_topics = False
 
     @property
     def cut_ms(self) -> int:
@@ -136,6 +138,12 @@ class Copier:
             SourceFailed: the next call continues.
             LogClusterError: the copier must be closed.
         """
+        while True:
+            if (topics := await self._try_cut()) is not None:
+                return topics
+
+    async def _try_cut(self) -> tuple[CutTopic, ...] | None:
+        """None if the source has deleted a topic of the cut before it was copied, so that a later cut is better."""
         stream, journal = self._stream, self._journal
         await stream.check()
         ends = {partition: flow.track.end_offset for partition, flow in stream.flows.items()}
@@ -150,7 +158,16 @@ class Copier:
         if len(lasting) < len(topics) and journal.head.seal is not None:
             # A topic that was created again needs the name of its predecessor, whose results are copied first.
             await self._copy_records(lasting, cut, ends)
-        await self._copy_records(topics, cut, ends, state if is_whole_cluster and topics else None)
+        gone = await self._copy_records(topics, cut, ends, state if is_whole_cluster and topics else None)
+        # Where queues come and go all the time, no cut outlasts them. This one follows a catch-up, so it was short.
+        may_leave_out, self._has_missed_topics = self._has_missed_topics, bool(gone)
+        if gone:
+            sealed = {} if journal.head.seal is None else journal.head.seal.marks
+            if not may_leave_out or any(journal.head.links[name].standby_id in sealed for name in gone):
+                return None
+            topics = tuple(topic for topic in topics if topic.name not in gone)
+            await self._topics.run(topics)
+            self._source_warnings += tuple(f"topic {name!r} was deleted before it was copied" for name in sorted(gone))
         await self._seal(topics, state, cut.time_ms)
         return topics
 
@@ -160,7 +177,8 @@ class Copier:
         cut: SourceCut,
         ends: Mapping[SourcePartition, int],
         rights: _State | None = None,
-    ) -> None:
+    ) -> set[str]:
+        """Copy the topics up to their marks, and return those that the source has deleted meanwhile."""
         stream = self._stream
         marks = {
             SourcePartition(topic.name, topic.topic_id, index): mark
@@ -173,8 +191,25 @@ class Copier:
         self._aim(topics, marks, ends, cut.time_ms)
         if rights is not None:
             await self._metadata.run(rights.read, await self._returned())
-        if (error := await stream.reach_marks()) is not None:
-            raise SourceFailed(error)
+        gone: set[str] = set()
+        while (error := await stream.reach_marks()) is not None:
+            # Kafka cannot confirm a deletion.
+            if not cut.is_consistent or not (deleted := await self._deleted(stream.failing_topics())):
+                raise SourceFailed(error)
+            gone |= deleted
+            await stream.remove(partition for partition in stream.flows if partition.topic in gone)
+        return gone
+
+    async def _deleted(self, topics: Mapping[str, bytes]) -> set[str]:
+        deleted = set()
+
+        async def ask(name: str) -> None:
+            with suppress(LogClusterError):
+                await self._source.confirm_deleted({name: topics[name]}, are_all=False)
+                deleted.add(name)
+
+        await for_each(topics, ask, count_max=OPENS_MAX)
+        return deleted
 
     async def _cut(self, state: _State) -> SourceCut:
         clock, head = self._context.clock, self._journal.head

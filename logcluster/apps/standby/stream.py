@@ -111,6 +111,11 @@ class Stream:
         await self.staged.drain()
         return None
 
+    def failing_topics(self) -> dict[str, bytes]:
+        """The IDs of the topics that cannot be read up to their marks."""
+        failing = (one for one, flow in self.flows.items() if flow.error and not flow.track.has_reached_mark)
+        return {one.topic: one.topic_id for one in failing}
+
     async def reach_logs(self) -> None:
         """Wait until the logs have committed the staged batches, which must have been sent."""
         pending = list(self.flows.values())

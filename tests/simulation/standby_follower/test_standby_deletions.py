@@ -94,6 +94,26 @@ def test_the_source_keeps_finished_jobs_until_they_are_copied(monkeypatch):
     play(script)
 
 
+def test_a_cut_is_sealed_although_each_has_a_topic_that_is_deleted_before_it_is_copied(monkeypatch):
+    async def script(east, west):
+        await follow_jobs(east, west)
+        cut, numbers = ClusterSource.cut, count()
+
+        async def cut_with_a_reply(self, write_section):
+            name = f"replies-{next(numbers)}"
+            await east.admin.create_topic(name, partitions=1)
+            await send(east.client, name, [b"reply"])
+            taken = await cut(self, write_section)
+            await east.admin.delete_topic(name)
+            return taken
+
+        monkeypatch.setattr(ClusterSource, "cut", cut_with_a_reply)
+        assert (await west.follow_once(east)).warnings == ("topic 'replies-1' was deleted before it was copied",)
+        assert await west.logs() == await east.logs()
+
+    play(script)
+
+
 def test_a_planned_promotion_outlasts_topics_that_come_and_go(monkeypatch):
     async def script(east, west):
         await follow_jobs(east, west)
