@@ -1,12 +1,16 @@
-"""Safeguards of a standby and its promotion (P1, P2, P5, P6, P7)."""
+"""Safeguards of a backup, a standby and its promotion (P1, P2, P5, P6, P7)."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from logcluster.apps.backup import create
 from logcluster.apps.standby import promoting
 from logcluster.apps.standby.copier import Copier
+from logcluster.apps.standby.stream import Stream
+from logcluster.apps.standby.topics import TopicMirror
 from logcluster.apps.standby.tracks import Track
+from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests import restore
 from logcluster.core.metadata import standby_topics
@@ -26,6 +30,13 @@ def _ablation(name: str, safeguard: str, promise: str, expected: tuple[str, ...]
         expected=frozenset(expected),
         profile="standby",
         patch=Patch(*edits),
+    )
+
+
+def _of_scenario(name: str, safeguard: str, expected: str, edit: Edit) -> Ablation:
+    source = f"docs/protocol/{name.partition('-')[0]}.md"
+    return Ablation(
+        name=name, safeguard=safeguard, promise="P7", source=source, expected=frozenset({expected}), patch=Patch(edit)
     )
 
 
@@ -119,5 +130,35 @@ ABLATIONS: Final = (
         "P7",
         ("standby-outcome-lost", "standby-work-repeated", "standby-work-skipped"),
         Edit(_PROMOTER._complete, "await self._clear_state()", "pass"),
+    ),
+    _of_scenario(
+        "standby-start-waits",
+        "a standby's log start offset passes records only with a sealed cut",
+        "standby-work-skipped",
+        Edit(Stream._take, "(flow.track.has_seal and flow.log.has_records)", "False"),
+    ),
+    _of_scenario(
+        "standby-topic-deletion-waits",
+        "a standby deletes a topic only with a sealed cut that lacks it",
+        "standby-work-skipped",
+        Edit(TopicMirror.run, "if seal is not None and topic_id", "if False and topic_id"),
+    ),
+    _of_scenario(
+        "standby-gap-needs-cut",
+        "a standby skips deleted records only below the log start offset of the cut that it is copying",
+        "standby-work-skipped",
+        Edit(Track.take, "fetched.start_offset > max(self.end_offset, self.cut_start_offset)", "False"),
+    ),
+    _of_scenario(
+        "backup-holds-records",
+        "no automatic deletion removes records that a backup or a standby has yet to copy",
+        "backup-failed",
+        Edit(DeletionHolds.limit, "expires_ms > now_ms", "False"),
+    ),
+    _of_scenario(
+        "backup-takes-new-cut",
+        "a backup takes another cut if records of its cut were deleted before it copied them",
+        "backup-work-lost",
+        Edit(create._Backup.run, "not (copies.deleted or copies.shortened)", "True"),
     ),
 )

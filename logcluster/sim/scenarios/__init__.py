@@ -12,6 +12,7 @@ from typing import Final
 
 from logcluster.sim.scenarios import (
     compaction,
+    copies,
     crowds,
     deletions,
     durability,
@@ -46,6 +47,7 @@ _KINDS: Final = (
     storage,
     deletions,
     compaction,
+    copies,
     producers,
     readers,
     groups,

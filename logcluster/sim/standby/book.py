@@ -24,6 +24,8 @@ ANOMALIES: Final[Mapping[str, str]] = MappingProxyType(
         "standby-work-skipped": "after the switches, a record was never processed",
         "standby-work-repeated": "after the switches, a record that must be processed once has several results",
         "standby-false-divergence": "a follower reports a divergence although there was no forced promotion",
+        "backup-failed": "a backup fails although nobody has deleted records by hand",
+        "backup-work-lost": "after a restore, a job from before the backup is neither waiting nor has a result",
         "standby-behind": "the standby does not catch up after the faults have ended",
         "standby-not-promoted": "a promotion does not succeed after the faults have ended",
     }

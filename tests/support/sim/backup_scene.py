@@ -1,4 +1,4 @@
-"""Applications whose results show whether a restored cluster is consistent, and a store for backups in memory.
+"""Applications whose results show whether a restored cluster is consistent.
 
 orders --(group, transaction)--> billed --(queue, transaction)--> shipped
 orders --(group, at least once)--> copies
@@ -14,11 +14,10 @@ from collections import Counter, defaultdict
 from contextlib import suppress
 from itertools import count
 
-from logcluster.apps.backup.stores.store import Store
 from logcluster.model.errors import LogClusterError
-from logcluster.runtime.disk import InlineDisk
 from logcluster.sim.standby.book import is_rejected
 from logcluster.sim.standby.pipelines import bill, ship, write_kafka_pair
+from logcluster.sim.standby.store import MemoryStore  # noqa: F401 (tests import it from here)
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.transactions import TransactionalProducer
 
@@ -31,28 +30,6 @@ def settings(shards):
         "groups.initial_rebalance_delay_ms": 0,
         "broker.leader_rebalance_interval_ms": 60_000,
     }
-
-
-class MemoryStore(Store):
-    def __init__(self):
-        self.location, self.disk, self.contents = "memory", InlineDisk(), {}
-
-    async def put(self, name, data):
-        self.contents[name] = bytes(data)
-
-    async def get(self, name, *, size_bytes_max):
-        return self.contents.get(name)
-
-    async def files(self, folder):
-        for name, data in list(self.contents.items()):
-            if not folder or name.startswith(folder.rstrip("/") + "/"):
-                yield name, len(data)
-
-    async def delete(self, name):
-        self.contents.pop(name, None)
-
-    async def sync(self):
-        pass
 
 
 async def read(client, topic, isolation="read_committed"):

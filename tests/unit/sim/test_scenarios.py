@@ -12,6 +12,7 @@ from logcluster.sim.invariants import INVARIANTS
 from logcluster.sim.scenarios import OFF_SCRIPT, SCENARIOS, Scenario
 from logcluster.sim.scenarios.power import Loss
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster.sim.standby.book import ANOMALIES as COPY_ANOMALIES
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
 from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 
@@ -221,4 +222,5 @@ def test_every_expected_name_can_be_found() -> None:
     for name, scenario in SCENARIOS.items():
         assert scenario.expected, name
         own = {found for found in scenario.expected if found.startswith("script-")}
-        assert scenario.expected - own <= {*INVARIANTS, *rules(), *GROUP_ANOMALIES, *ROUTING_ANOMALIES, *of_stage}, name
+        of_workloads = {*GROUP_ANOMALIES, *ROUTING_ANOMALIES, *COPY_ANOMALIES}
+        assert scenario.expected - own <= {*INVARIANTS, *rules(), *of_workloads, *of_stage}, name
