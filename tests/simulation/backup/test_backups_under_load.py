@@ -256,7 +256,7 @@ def test_a_restore_does_not_replace_what_other_state_depends_on(monkeypatch):
     play(script)
 
 
-def test_a_queue_does_not_expire_while_it_is_restored(monkeypatch):
+def test_a_queue_expires_only_after_its_restore(monkeypatch):
     store = MemoryStore()
 
     async def source(world, client):
@@ -264,11 +264,18 @@ def test_a_queue_does_not_expire_while_it_is_restored(monkeypatch):
         await send(client, queue.topic, JOBS)
         await create_backup(client, store)
 
+    async def target(world, client):
+        await restore_backup(client, store)
+        await world.sleep_ms(200)
+        assert await values_of(client, "amqp.mail") == JOBS
+        await world.sleep_ms(5_000)
+        assert await client.admin.list_topics() == {}
+
     async def late(targets):
-        await asyncio.sleep(10)
+        await asyncio.sleep(4)
         await open_topics(targets)
 
     play(source)
     open_topics = Targets.open
     monkeypatch.setattr(Targets, "open", late)
-    assert restored(store) == {"amqp.mail": JOBS}
+    play(target, seed=2)
