@@ -186,7 +186,7 @@ class Lifetimes:
                 lifetime.check_ms = None
                 if self._is_closed(topic_id):  # nobody can use it yet
                     self.use(topic_id)
-                    self.check_in(topic_id, RETURN_MS)
+                    self.check_in(topic_id, RETRY_MS)
                 else:
                     self._check(topic_id, lifetime.leader_epoch)
                 count += 1
