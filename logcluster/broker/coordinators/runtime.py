@@ -347,16 +347,20 @@ class CoordinatorRuntime:
         """
         while True:
             await interval.wait()
-            for shard in list(self._shards.values()):
-                if shard.state != "active":
-                    continue
-                try:
-                    await sweep_shard(shard)
-                except StorageFailure:
-                    if shard.partition.log.failure is None:
-                        raise
-                except LogClusterError:
-                    probe("coordinator.sweep.refused")
+            await self._sweep(sweep_shard)
+
+    async def _sweep(self, sweep_shard: Callable[[Shard], Awaitable[None]]) -> None:
+        """A separate frame, so that the waiting task does not hold a shard that has left this broker."""
+        for shard in list(self._shards.values()):
+            if shard.state != "active":
+                continue
+            try:
+                await sweep_shard(shard)
+            except StorageFailure:
+                if shard.partition.log.failure is None:
+                    raise
+            except LogClusterError:
+                probe("coordinator.sweep.refused")
 
 
 def _stored_entities(store: ShardStore, codec: RecordCodec[Any], shard: TopicIdPartition) -> list[str]:

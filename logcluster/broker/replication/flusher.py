@@ -146,6 +146,7 @@ class Flusher:
                 await self._flush_slow(group)
             else:
                 await self._flush_in_round(group)
+            del group  # an idle worker must not hold a partition that has left this broker
 
     async def _flush_slow(self, group: Group) -> None:
         self._busy_with_slow_count += 1
