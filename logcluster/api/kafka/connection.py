@@ -21,6 +21,7 @@ from logcluster.api.kafka.codec.frames import SIZE, Frame, FrameError, FrameRead
 from logcluster.api.kafka.codec.primitives import READ_ERRORS, after_tags
 from logcluster.api.kafka.codec.produce import PRODUCE
 from logcluster.api.kafka.requests import Answer, Buffer, Handler, HangUp, Refusal, Request, Served
+from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.api.kafka.session import SASL_AUTHENTICATE_KEY, SASL_HANDSHAKE_KEY, Session
 from logcluster.api.kafka.throttle import Throttle
 from logcluster.broker.authentication.identity import Identity, Peer
@@ -117,6 +118,7 @@ class KafkaConnection(LaneProtocol):
         self._reader = FrameReader(space, is_let_in=lambda: listener.lets_in(self.caller))
         self._transport: asyncio.Transport | None = None
         self.session = Session(Peer(listener="kafka", address="", is_encrypted=False))
+        self.gaps = SequenceGaps()
         self._client_id = b""
         self._waiting = NOTHING_WAITS
         self._waiting_size_bytes = 0

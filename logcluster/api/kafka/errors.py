@@ -41,13 +41,20 @@ _KNOWN_OF_COORDINATORS: Final = frozenset(
     }
 )
 """Where another try may help, and clients know what to do."""
-_SAID_OF_TRANSACTIONS: Final = (
-    errors.ConcurrentTransactions,
-    errors.CoordinatorLoadInProgress,
-    errors.CoordinatorNotAvailable,
-    errors.NotCoordinator,
+RETRIED_BY_PRODUCERS: Final = frozenset(
+    error.code
+    for error in (
+        errors.LeaderNotAvailable,
+        errors.NotEnoughReplicas,
+        errors.NotEnoughReplicasAfterAppend,
+        errors.NotLeaderOrFollower,
+        errors.RequestTimedOut,
+        errors.StorageFailure,
+        errors.UnknownTopicId,
+        errors.UnknownTopicOrPartition,
+    )
 )
-"""Why a batch of a transaction cannot be written yet."""
+"""The codes after which producers repeat a batch with the same epoch and sequence."""
 
 
 def coordinator_error_code(error: LogClusterError) -> int:
@@ -75,18 +82,19 @@ def membership_error_code(error: LogClusterError) -> int:
 def produce_error_code(error: LogClusterError) -> int:
     """Kafka's number for an error of a partition that is written to.
 
-    What coordinators of transactions say has other names here, as with Kafka: clients would take it for final. aiokafka
-    even commits the transaction then, without the batch.
+    A passing error gets a code that clients retry. After any other, aiokafka commits a transaction without the batch,
+    and librdkafka begins a new epoch, in which it stores its batches in doubt again.
     """
-    if isinstance(error, _SAID_OF_TRANSACTIONS):
-        return errors.NotEnoughReplicas.code
     if isinstance(error, errors.Disconnected):
         return errors.NotLeaderOrFollower.code  # the leader changed before the batch was committed: send it again
     if isinstance(error, errors.ProducerFenced | errors.TransactionAborted):
         return errors.InvalidProducerEpoch.code
     if isinstance(error, errors.CorruptMessage) and "crc" not in error.facts:
         return errors.InvalidRecord.code  # clients retry CORRUPT_MESSAGE, which helps only after a checksum failure
-    return error_code(error)
+    code = error_code(error)
+    if not error.retriable or code in RETRIED_BY_PRODUCERS or code == POLICY_VIOLATION:
+        return code
+    return errors.NotEnoughReplicas.code if error.definite else errors.RequestTimedOut.code
 
 
 def leader_of(error: LogClusterError | None) -> Leader | None:

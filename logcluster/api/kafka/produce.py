@@ -20,7 +20,7 @@ from logcluster.api.kafka.codec.produce import (
 )
 from logcluster.api.kafka.errors import leader_of, produce_error_code
 from logcluster.api.kafka.record_errors import record_errors
-from logcluster.api.kafka.requests import Answer, Handler, HangUp, Request, Served
+from logcluster.api.kafka.requests import Answer, Handler, HangUp, Presence, Request, Served
 from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
 from logcluster.broker.requests.visibility import message_without_name
@@ -107,7 +107,7 @@ class ProduceRequests:
     def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[PartitionAck]:
         return self._produce.open(
             request.caller,
-            self._report,
+            partial(self._report, request.presence),
             ended,
             acks_all=asked.acks == ACKS_ALL,
             timeout_ms=max(asked.timeout_ms, 0),
@@ -115,12 +115,16 @@ class ProduceRequests:
             is_announced=request.version < WITHOUT_ANNOUNCEMENT,
         )
 
-    def _report(self, ack: PartitionAck, produced: Produced | None, error: LogClusterError | None) -> None:
+    def _report(
+        self, presence: Presence | None, ack: PartitionAck, produced: Produced | None, error: LogClusterError | None
+    ) -> None:
         """Record the result of one partition."""
         if produced is not None:
             ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
         if error is not None:
             ack.error_code, ack.message = produce_error_code(error), error.message
+            if presence is not None:
+                ack.error_code = presence.gaps.code_for((ack.topic_id or ack.topic, ack.partition), ack.error_code)
             if ack.topic_id and isinstance(error, TopicAuthorizationFailed):
                 ack.message = message_without_name(error, AclOperation.WRITE)  # it may know only the id
             ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final, NamedTuple, Protocol, Self
 
+from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.loop_budget import LoopBudget
@@ -46,6 +47,7 @@ class Presence(Protocol):
 
     on_end: tuple[Callable[[], None], ...]
     """Called once it has ended."""
+    gaps: SequenceGaps
 
     def slow(self, time_ms: int) -> None:
         """Take up no requests for so long, and say so in the next answer."""
