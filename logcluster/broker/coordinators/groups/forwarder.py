@@ -10,6 +10,7 @@ commit them before it rejoins the group.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
@@ -20,6 +21,7 @@ from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.coordinators.groups.classic_requests import LeaveGroup, LeaveResult
 from logcluster.core.coordinators.groups.requests import (
+    FORWARDED,
     LEAVE_EPOCH,
     CommitOffsets,
     CommitResult,
@@ -103,6 +105,7 @@ class GroupForwarder:
             LogClusterError: the coordinator rejected the request, or no coordinator was found.
         Cancellation: the offsets may have been committed.
         """
+        request = replace(request, sequence=request.sequence or FORWARDED)
         return await self._peers.call_once(
             await self._find_coordinator(request.group),
             local=lambda attempt_ms: self._groups.commit(request, timeout_ms=attempt_ms),

@@ -33,6 +33,7 @@ from logcluster.core.coordinators.groups.records import (
     PendingOffsetValue,
 )
 from logcluster.core.coordinators.groups.requests import (
+    FORWARDED,
     NO_MEMBER_EPOCH,
     CommitItem,
     CommitOffsets,
@@ -52,6 +53,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     NonEmptyGroup,
+    NotCoordinator,
     OffsetMetadataTooLarge,
     OffsetOutOfRange,
     PartitionNotAssigned,
@@ -137,12 +139,19 @@ def _check_order(group: Group, request: CommitOffsets) -> None:
         )
 
 
+def _check_not_overtaken(group: Group, request: CommitOffsets, partition: TopicIdPartition, offset: int) -> None:
+    """Refuse a forwarded commit that a later one may have overtaken. A member that still waits sends it here itself."""
+    session, committed = group.sessions.get(request.member_id or ""), group.offsets.get(partition)
+    if (session is not None and session.commit_sequence) or (committed is not None and offset < committed.offset):
+        raise NotCoordinator("the commit was sent to a former coordinator, and a later one may have overtaken it")
+
+
 def _note_order(group: Group, request: CommitOffsets, context: Context) -> None:
     if request.member_id in group.classic_members:
         heard_from(group, request.member_id, context.now_ms)
     session = None if request.member_id is None else group.sessions.get(request.member_id)
     if session is not None:
-        session.commit_sequence = max(session.commit_sequence, request.sequence)
+        session.commit_sequence = max(session.commit_sequence, request.sequence or 1)
 
 
 def _commit_one(
@@ -151,6 +160,8 @@ def _commit_one(
     partition, topic = locate(item.topic, item.topic_id, item.partition, context.topics)
     if current is not None:
         _check_fence(partition, topic, current, request.member_epoch)
+    if request.sequence == FORWARDED:
+        _check_not_overtaken(group, request, partition, item.offset)
     size_bytes, size_bytes_max = len(item.metadata.encode()), context.settings.offset_metadata_bytes_max
     if size_bytes > size_bytes_max:
         raise OffsetMetadataTooLarge(f"the offset metadata has {size_bytes} bytes, but the limit is {size_bytes_max}")

@@ -16,6 +16,8 @@ from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.transactions import TransactionIdentity
 
 JOIN_EPOCH: Final = 0
+FORWARDED: Final = -1
+"""The sequence of an unnumbered commit that a former coordinator passes on, perhaps after a long pause."""
 LEAVE_EPOCH: Final = -1
 LEAVE_FOR_A_WHILE_EPOCH: Final = -2
 NO_MEMBER_EPOCH: Final = -1
@@ -140,7 +142,10 @@ class CommitOffsets:
     reason: str = ""
     """For the event log, when this is a reset by an operator; empty for an ordinary commit."""
     sequence: int = 0
-    """Of a member's commit: the same for a repetition, more for every later one; 0 is not checked."""
+    """Of a member's commit: the same for a repetition, more for every later one; 0 is not checked.
+
+    See also `FORWARDED`.
+    """
     transaction: TransactionIdentity | None = None
     """The offsets are held back until it ends."""
     is_announced: bool = False
