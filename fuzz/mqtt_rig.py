@@ -58,7 +58,7 @@ class FakeSession:
 
     def __init__(self, owner: FakeSessions, caller: Caller, request: SessionRequest, receiver: Receiver) -> None:
         self.caller, self.request, self.receiver = caller, request, receiver
-        self.is_present = not request.clean_start
+        self.is_present, self.is_cut_off = not request.clean_start, False
         self.expiry_s = min(request.expiry_s, owner.expiry_s_max)
         self.calls: list[tuple[Any, ...]] = []
         self.published: list[Publication] = []
@@ -145,7 +145,9 @@ class FakeSession:
     def discard(self, packet_id: int) -> None:
         self.calls.append(("discard", packet_id))
 
-    def close(self, *, publishes_will: bool, expiry_s: int | None = None) -> None:
+    def close(self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True) -> None:
+        self._expect(is_settled or self._owner.is_stopping, "close with unknown outcomes")
+        self._expect(self._is_settled() or not is_settled or self._is_subscribing, "unknown outcomes are concealed")
         self._expect(self._is_settled() or self._owner.is_stopping, "close before earlier outcomes, or twice")
         self.closed = publishes_will, expiry_s
 

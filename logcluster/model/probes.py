@@ -37,6 +37,8 @@ PROBES: Final[Mapping[str, str]] = {
     "mqtt.publish.repeated": "a QoS 2 message was not stored again, because its packet ID was known",
     "mqtt.forward.repeated": "a sealed batch was sent to its partition again",
     "mqtt.forward.new_producer": "a partition refused the sequence number of a sealed batch",
+    "mqtt.publish.fenced": "a shard fenced the producer epoch of a listener",
+    "mqtt.publish.next_epoch": "a listener repeated refused messages in a later producer epoch",
     "mqtt.session.taken_over": "a connection was replaced without having disconnected",
     "mqtt.session.fenced": "an operation of a connection that had lost its session was refused",
     "mqtt.session.resumed": "a connection continued on a new link",

@@ -13,7 +13,9 @@ from logcluster.broker.mqtt.host import MqttHost
 from logcluster.broker.mqtt.links import Links
 from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.broker.mqtt.log_topics import LogTopics
+from logcluster.broker.mqtt.publishing import FencedPublisher
 from logcluster.broker.peers import Peers
+from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.broker.requests.mqtt import MqttRequests
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.core.mqtt.records import ChangeCodec, MqttCoordinator
@@ -66,11 +68,16 @@ class MqttSessions(Component):
         self.host = MqttHost(access, self.runtimes[MQTT_SESSIONS_TOPIC], self.runtimes[MQTT_RETAINED_TOPIC])
         for runtime in self.runtimes.values():
             runtime.listen(self.host)
+        carrier = LaneCarrier(context.channels, context.produce, broker_id=context.node_id)
+        publisher = FencedPublisher(environment, carrier, self._scope)
+        relay = context.components.require(RelayComponent)
+        relay.pending_sizes.append(lambda: publisher.pending_bytes)
         self.requests = MqttRequests(
             environment=environment,
             topics=topics,
             links=Links(environment, self._scope),
-            publisher=context.components.require(RelayComponent).relay.publisher,
+            publisher=publisher,
+            relay=relay.relay.publisher,
             access=context.access,
             quotas=context.quotas,
             storage=context.storage_quotas,
@@ -90,6 +97,7 @@ class MqttSessions(Component):
             runtime.start()
         for publisher in (self.host.access.topics, self.host.access.feed, self.host, self.requests.links):
             self._context.loader.subscribe(publisher)
+        self._context.loader.subscribe(self.requests.publisher)
 
     def end_waits(self) -> None:
         self.host.stop()
@@ -98,6 +106,7 @@ class MqttSessions(Component):
         for _ in range(CLOSE_GRACE_MS // CLOSE_POLL_MS):
             if self.requests.links.attachment_count:
                 await self._context.clock.sleep_ms(CLOSE_POLL_MS)
+        self.requests.publisher.close()
         self.host.access.topics.close()
         await self.host.close()
         await self._scope.close()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from logcluster.api.consume_service import ConsumeServicer
 from logcluster.api.light_queue_service import LightQueueServicer
 from logcluster.broker.peers import Peers
@@ -26,6 +28,7 @@ class RelayComponent(Component):
 
     Attributes:
         relay: implements `Relay`.
+        pending_sizes: return the memory of the unconfirmed messages of other components' publishers.
     """
 
     def __init__(self, context: NodeContext) -> None:
@@ -64,6 +67,7 @@ class RelayComponent(Component):
             scope=self._scope,
         )
         self.relay = BrokerRelay(environment, self.consuming)
+        self.pending_sizes: list[Callable[[], int]] = []
         catalog.watch(self.relay)
         queues.host.route_with(self.relay.dead_letters)
 
@@ -77,7 +81,7 @@ class RelayComponent(Component):
 
     def _collect(self, sink: Sink) -> None:
         relay = self.relay
-        sink.put("logcluster_relay_pending_bytes", relay.pending_bytes)
+        sink.put("logcluster_relay_pending_bytes", relay.pending_bytes + sum(size() for size in self.pending_sizes))
         sink.put("logcluster_relay_light_queues", len(relay.light_queues))
         sink.put("logcluster_relay_light_queue_bytes", relay.light_queues.memory.size_bytes)
         for cause in DROP_CAUSES:

@@ -13,6 +13,7 @@ import msgspec
 
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import Subscription
+from logcluster.core.relay.outbox import Identity
 
 
 class _Item(msgspec.Struct, array_like=True, gc=False):
@@ -30,6 +31,7 @@ class Connect(_Item, tag=1):
     window: int
     will: LogMessage | None
     will_delay_s: int
+    producer: Identity | None = None
 
 
 class Resume(_Item, tag=2):
@@ -41,12 +43,13 @@ class Resume(_Item, tag=2):
 
 
 class Disconnect(_Item, tag=3):
-    """End a connection. It needs no `Resume`."""
+    """End a connection. It needs no `Resume`. `is_in_doubt` says that one of its messages may yet be appended."""
 
     number: int
     client_id: str
     publishes_will: bool
     expiry_s: int | None
+    is_in_doubt: bool = False
 
 
 class Publish(_Item, tag=4):
@@ -98,6 +101,13 @@ class Settle(_Item, tag=10):
     direct_bytes: int
 
 
+class UseProducer(_Item, tag=11):
+    """Store the producer epoch with which the connection will append. It needs `MQTT_FENCING_LEVEL`."""
+
+    number: int
+    producer: Identity
+
+
 class Response(_Item, tag=1):
     """The result of an operation, which failed if `reason` is not 0.
 
@@ -126,7 +136,7 @@ class End(_Item, tag=3):
     message: str
 
 
-SessionRequest: TypeAlias = Connect | Disconnect | Publish | Release | Subscribe | Unsubscribe | Join
+SessionRequest: TypeAlias = Connect | Disconnect | Publish | Release | Subscribe | Unsubscribe | Join | UseProducer
 Operation: TypeAlias = SessionRequest | Resume | Leave | Settle
 Event: TypeAlias = Response | Deliver | End
 

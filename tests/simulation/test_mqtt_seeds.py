@@ -28,6 +28,12 @@ def test_mqtt_seeds_pass(seed: int) -> None:
     assert statistics["mqtt.delivery.qos2"] > 5
 
 
+@pytest.mark.parametrize("seed", sized(small=[], medium=[1], long=range(2, 6)))
+def test_mqtt_seeds_pass_with_long_pauses(seed: int) -> None:
+    plan = draw_profile_plan("mqtt-pauses", random.Random(f"{seed}/plan"), brokers=3, duration_ms=8_000)
+    assert passes(RunOptions(seed=seed, mqtt=True, plan=plan)).statistics["mqtt.pubcomp.ok"] > 5
+
+
 @pytest.mark.long
 def test_failovers_reach_the_rare_paths_of_mqtt() -> None:
     missing = {

@@ -5,7 +5,7 @@ import gc
 from collections import Counter
 
 import pytest
-from support.sim.mqtt_sessions import MqttCluster
+from support.sim.mqtt_sessions import scenario
 
 from logcluster.broker.mqtt import feed, log_topics, retained
 from logcluster.broker.mqtt.links import Attachment
@@ -23,20 +23,6 @@ from logcluster.core.mqtt.session import Session
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
 
 NUMBERS = [b"%d" % number for number in range(300)]
-
-
-def scenario(**settings):
-    """Run a coroutine function with a cluster, as a test."""
-
-    def decorate(function):
-        def test(monkeypatch):
-            cluster = MqttCluster(**settings)
-            cluster.monkeypatch = monkeypatch
-            cluster.run(function)
-
-        return test
-
-    return decorate
 
 
 def will(delay_s=0):
@@ -205,12 +191,13 @@ async def test_a_shared_mqtt_subscription_gives_only_qos_1_to_a_second_member(cl
     assert not other.packets[0][1]
 
 
-@scenario()
+@scenario(partitions=1)
 async def test_an_mqtt_connect_with_a_will_is_not_repeated_after_its_link_is_lost(cluster):
     watcher = await cluster.connect("watcher")
     await watcher.subscribe("status")
     leader = cluster.coordinator_of("device")
-    first, second = (leader + 1) % 3, (leader + 2) % 3
+    # The takeovers need the leader of the log, so that must not be cut off.
+    first, second = sorted(set(cluster.nodes) - {leader}, key=lambda one: one == cluster.log_leader_of("status"))
     await (await cluster.connect("device", first)).close()
     await cluster.connect("device", first)  # opens the link
     network, names = cluster.world.network, (cluster.nodes[leader].name, cluster.nodes[first].name)
@@ -407,6 +394,7 @@ async def test_the_former_mqtt_mapping_is_read_for_a_while_after_a_change(cluste
     await device.subscribe("t")
     async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
         await client.admin.alter_settings({"mqtt.topics": "t=new"})
+        await cluster.wait(lambda: cluster.component(0).host.access.topics.partition("new", 0))
         await device.publish("t", b"mapped")
         await device.wait_for(1)
         await producer.send("old", b"in flight", key=b"t")

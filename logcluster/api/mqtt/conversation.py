@@ -305,7 +305,7 @@ class Conversation:
             if (error := run.outcome.result()) is not None:
                 cost += PUBLISH_COST * len(run.acks)
                 self._on_failure(run, error)
-            elif self._is_acking:
+            elif self._is_acking and not self._session.is_cut_off:
                 self._link.out += run.acks
                 self._context.totals.acknowledged += len(run.acks) - run.release_count
         return cost
@@ -374,4 +374,4 @@ class Conversation:
 
     def close(self) -> None:
         """Close the session. Call this once, after `stop`."""
-        self._session.close(publishes_will=self._publishes_will, expiry_s=self._expiry_s)
+        self._session.close(publishes_will=self._publishes_will, expiry_s=self._expiry_s, is_settled=not self.runs)

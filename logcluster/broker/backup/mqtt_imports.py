@@ -15,7 +15,12 @@ from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
 from logcluster.wire.mqtt_records import decode_record
 
 _RETAINED_KINDS = frozenset((records.CURSORS, records.RETAINED))
-_SESSION_KINDS = frozenset(records.RECORD_TYPES) - {records.RETAINED, records.RESTORE_MARK, records.LINE}
+_SESSION_KINDS = frozenset(records.RECORD_TYPES) - {
+    records.RETAINED,
+    records.RESTORE_MARK,
+    records.LINE,
+    records.PRODUCER,
+}
 
 
 class MqttImports:

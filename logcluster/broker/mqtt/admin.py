@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable
+from functools import partial
 from typing import Final, NamedTuple
 
 from logcluster.broker.mqtt.environment import leader_of
@@ -11,6 +12,7 @@ from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.descriptions import MqttSession, MqttSubscription, RetainedMessage, SessionState
 from logcluster.core.mqtt.messages import is_expired, make_entry, open_entry
+from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import NEVER_EXPIRES
 from logcluster.core.mqtt.session import Session
 from logcluster.model.errors import CoordinatorNotAvailable, NotFound
@@ -89,11 +91,20 @@ class MqttAdministration:
     async def delete(self, name: str) -> bool:
         """Delete a session, and return whether it existed. Cancellation: it may be deleted."""
         shard = await self._shard_of(name)
-        session = shard.sessions.by_client_id.get(name)
-        if session is not None:
-            shard.sessions.delete(session, self._environment.clock.now_ms())
-        await self._host.committed(shard.writer)
-        return session is not None
+        existed = name in shard.sessions.by_client_id
+
+        def delete(done: Callable[[], None]) -> None:
+            session = shard.sessions.by_client_id.get(name)
+            if session is not None and session.record.owner is not None:
+                error = MqttError(Reason.ADMINISTRATIVE_ACTION, "the session was deleted")
+                shard.evictions.evict(session, error).waiters.append(partial(delete, done))
+                return
+            if session is not None:
+                shard.sessions.delete(session, self._environment.clock.now_ms())
+            shard.journal.after(done)
+
+        await self._host.committed(shard.writer, delete)
+        return existed
 
     async def _shard_of(self, name: str) -> SessionShard:
         if not (count := self._environment.shard_count(MQTT_SESSIONS_TOPIC)):

@@ -14,6 +14,7 @@ from logcluster.core.mqtt.outgoing import Source, Window
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import SessionRequest, Subscription
+from logcluster.core.relay.outbox import Identity
 from logcluster.wire import mqtt_link as wire
 
 MEMBER_WINDOW_MAX: Final = 250
@@ -31,11 +32,14 @@ class SessionAttachment(Attachment):
         receiver: None until the listener has the session, and after `close`.
         error: why the connection must end, if it must.
         staged_bytes: of the QoS 2 messages without an outcome.
+        producer: the producer epoch that the shard has stored for this connection.
+        is_in_doubt: a message has had an unknown outcome, so it may yet be appended.
+        is_cut_off: see `ClientSession`.
     """
 
     __slots__ = (
-        "_client_id", "_is_closed", "_is_connected", "_links", "_receive_max", "_was_sent", "error", "members",
-        "receiver", "staged_bytes", "window",
+        "_client_id", "_is_closed", "_is_connected", "_links", "_receive_max", "_was_sent", "error", "is_cut_off",
+        "is_in_doubt", "members", "producer", "receiver", "staged_bytes", "window",
     )  # fmt: skip
 
     def __init__(self, links: Links, client_id: str, receive_max: int) -> None:
@@ -45,9 +49,15 @@ class SessionAttachment(Attachment):
         self.receiver: Receiver | None = None
         self.error: MqttError | None = None
         self.staged_bytes = 0
+        self.producer: Identity | None = None
+        self.is_in_doubt = self.is_cut_off = False
         self._links, self._client_id, self._receive_max = links, client_id, receive_max
         self._is_connected = self._is_closed = False
         self._was_sent = self.link.is_open
+
+    @property
+    def has_ended(self) -> bool:
+        return self.error is not None or self._is_closed
 
     def on_open(self) -> None:
         if self._was_sent and any(isinstance(one, wire.Connect) and one.will for one, _ in self.pending.values()):
@@ -73,7 +83,7 @@ class SessionAttachment(Attachment):
             self.receiver.on_outgoing()
 
     def on_end(self, error: MqttError) -> None:
-        if self.error is not None or self._is_closed:
+        if self.has_ended:
             return
         self.error = error
         if self.receiver is not None:
@@ -111,14 +121,25 @@ class SessionAttachment(Attachment):
         if not future.done():
             future.set_result(response)
 
-    async def connect(self, principal: str, request: SessionRequest, will: LogMessage | None) -> bool:
+    async def connect(
+        self, principal: str, request: SessionRequest, will: LogMessage | None, producer: Identity | None
+    ) -> bool:
         """Open the session, and return whether it was present. Raises as `call`."""
         delay_s = 0 if request.will is None else request.will.delay_s
         wanted = self._client_id, principal, request.clean_start, request.expiry_s, self._receive_max
-        response = await self.call(wire.Connect(self.handle, self.next_number(), *wanted, will, delay_s))
+        response = await self.call(wire.Connect(self.handle, self.next_number(), *wanted, will, delay_s, producer))
+        self.producer = producer
         for subscription in response.shared:
             self.join(subscription)
         return bool(response.codes[0])
+
+    async def use_producer(self, producer: Identity | None) -> None:
+        """Wait until the shard has stored a later producer epoch. Raises as `call`."""
+        if self.has_ended:
+            raise MqttError(Reason.SERVER_UNAVAILABLE, "the connection has ended")
+        if producer is not None:
+            await self.call(wire.UseProducer(self.handle, self.next_number(), producer))
+        self.producer = producer
 
     def publish(self, packet_id: int, message: LogMessage, size_bytes: int) -> Outcome:
         outcome: Outcome = asyncio.get_running_loop().create_future()
@@ -166,7 +187,9 @@ class SessionAttachment(Attachment):
             self._forget()
             return
         self.report()
-        request = wire.Disconnect(self.handle, self.next_number(), self._client_id, publishes_will, expiry_s)
+        request = wire.Disconnect(
+            self.handle, self.next_number(), self._client_id, publishes_will, expiry_s, self.is_in_doubt
+        )
         self.request(request, lambda _: self._forget())
         if not self.link.is_open:
             self.on_lost()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from typing import Final
 
@@ -18,6 +18,7 @@ from logcluster.broker.mqtt.retained import RetainedClient, RetainedShard
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.mqtt.journal import Effect
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import CoordinatorLoadInProgress, Disconnected, InvalidRequest, NotCoordinator
 from logcluster.model.ids import TopicPartition
@@ -146,15 +147,19 @@ class MqttHost(Listener):
             raise self._unavailable(name)
         return await self.keeper.find(request)
 
-    async def committed(self, writer: ShardWriter) -> None:
-        """Wait until a shard's changes so far are committed. Cancellation: atomic.
+    async def committed(self, writer: ShardWriter, change: Callable[[Effect], None] | None = None) -> None:
+        """Wait until a shard's changes so far are committed, or until `change` runs the effect that it is given.
 
         Raises:
             Disconnected: its leadership has ended, so they may or may not be.
         """
         name, is_committed = writer.shard.partition.topic_partition, asyncio.Event()
-        writer.journal.after(is_committed.set)
-        writer.journal.after(self._changed.notify)
+
+        def done() -> None:
+            is_committed.set()
+            self._changed.notify()
+
+        (change or writer.journal.after)(done)
 
         def has_ended() -> bool:
             return name not in self._restores or self._restores[name].writer is not writer

@@ -1,7 +1,8 @@
 """The shard's end of the links from listeners: carries out their operations.
 
 A broker has one link at a time, and a connection acts only while its reader is the session's. That fences both the
-operations of a connection that was taken over and those that were delayed on an earlier link.
+operations of a connection that was taken over and those that were delayed on an earlier link. `evictions.py` fences
+the messages that do not pass through the shard.
 """
 
 from __future__ import annotations
@@ -26,8 +27,6 @@ from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 from logcluster.wire import mqtt_link as wire
 
-HANDOVER_MS: Final = 1_000
-"""A takeover waits this long for the old connection's last messages, acknowledgements and DISCONNECT."""
 UNCOMMITTED_BYTES_MAX: Final = 64 * MIB
 
 
@@ -37,7 +36,7 @@ class ListenerLink:
     Attributes:
         abort: ends the link's stream.
         attached: the connections and members on this link, by handle.
-        joining: the members whose shared subscription is being created.
+        joining: the members whose shared subscription is being created, and the connections that wait for a takeover.
     """
 
     def __init__(
@@ -84,7 +83,6 @@ class Listeners:
         self._sessions, self._journal, self._clock = shard.sessions, shard.journal, shard.environment.clock
         self._links: dict[int, ListenerLink] = {}
         """The newest link of each broker, which may be closed."""
-        self._handovers: dict[str, list[tuple[ListenerLink, wire.Connect]]] = {}
 
     def add(self, link: ListenerLink) -> None:
         """Replace a broker's link.
@@ -139,7 +137,10 @@ class Listeners:
                 case wire.Settle():
                     self._settle(link, operation)
                 case wire.Connect():
-                    self._connect(link, operation, may_wait=True)
+                    link.joining[operation.handle] = None
+                    self._connect(link, operation)
+                case wire.UseProducer():
+                    self._use_producer(link, operation)
                 case wire.Resume():
                     self._resume(link, operation)
                 case wire.Disconnect():
@@ -197,20 +198,28 @@ class Listeners:
         self._journal.end()
         self._journal.after(partial(link.respond, request, None, codes))
 
-    def _connect(self, link: ListenerLink, request: wire.Connect, *, may_wait: bool) -> None:
+    def _use_producer(self, link: ListenerLink, request: wire.UseProducer) -> None:
+        session = self._session_of(link, request.handle)
+        if session is None or session in self.shard.evictions.pending:
+            probe("mqtt.session.fenced")
+            link.end(request.handle, taken_over())
+            return
+        self._sessions.set_producer(session, request.producer)
+        self._journal.end()
+        self._journal.after(partial(link.respond, request, None))
+
+    def _connect(self, link: ListenerLink, request: wire.Connect) -> None:
+        if not link.is_open or request.handle not in link.joining:
+            return
         wall_ms, owner = self._clock.now_ms(), link.owner(request.handle)
         reader = Reader(link, request.handle, request.window)
         try:
             if self._journal.size_bytes >= UNCOMMITTED_BYTES_MAX:
                 raise MqttError(Reason.SERVER_BUSY, "too many changes of sessions wait to be stored")
             old = self._sessions.check_connect(request.client_id, request.principal, wall_ms)
-            if may_wait and old is not None and old.reader is not None and old.record.owner != owner:
-                old.reader.channel.end(old.reader.handle, taken_over())
-                if request.client_id not in self._handovers:
-                    self.shard.spawn(
-                        self._time_out, request.client_id, self._handovers.setdefault(request.client_id, [])
-                    )
-                self._handovers[request.client_id].append((link, request))
+            if old is not None and (old.record.owner not in (None, owner) or old in self.shard.evictions.pending):
+                probe("mqtt.session.taken_over")
+                self.shard.evictions.evict(old, taken_over()).waiters.append(partial(self._connect, link, request))
                 return
             wanted = SessionRecord(
                 request.client_id,
@@ -225,42 +234,33 @@ class Listeners:
         except MqttError as error:
             link.respond(request, error)
             return
+        del link.joining[request.handle]
+        self._sessions.set_producer(session, request.producer)
+        self._journal.end()
         self._attach(link, session, reader)
         shared = tuple(one for name, one in session.subscriptions.items() if name.startswith(SHARE_PREFIX))
         response = wire.Response(
             request.handle, request.number, codes=(int(session.record.was_present),), shared=shared
         )
 
-        def accept(_refusal: MqttError | None = None) -> None:
+        def accept() -> None:
             self._journal.after(partial(link.send, response))
             self._sessions.start_delivery(session, reader)
 
-        # The will of the last connection must not overwrite what this one publishes.
-        if (staged := self._sessions.forwarding.newest.get(request.client_id)) is None:
-            accept()
-        else:
-            staged.waiters.append(accept)
+        # The will and the QoS 2 messages of the last connection must not overwrite what this one publishes.
+        self._sessions.forwarding.after_all_of(request.client_id, accept)
 
     def _attach(self, link: ListenerLink, session: Session, reader: Reader) -> None:
         link.attached[reader.handle] = session, reader
         self.shard.note_attached(session)
-
-    async def _time_out(self, client_id: str, waiting: list[tuple[ListenerLink, wire.Connect]]) -> None:
-        await self._clock.sleep_ms(HANDOVER_MS)
-        if self._handovers.get(client_id) is waiting:
-            self._hand_over(client_id)
-
-    def _hand_over(self, client_id: str) -> None:
-        for link, request in self._handovers.pop(client_id, ()):
-            if link.is_open:
-                self._connect(link, request, may_wait=False)
 
     def _owned(self, link: ListenerLink, handle: int, client_id: str) -> Session | None:
         session = self._sessions.by_client_id.get(client_id)
         return session if session is not None and session.record.owner == link.owner(handle) else None
 
     def _resume(self, link: ListenerLink, operation: wire.Resume) -> None:
-        if (session := self._owned(link, operation.handle, operation.client_id)) is None:
+        session = self._owned(link, operation.handle, operation.client_id)
+        if session is None or session in self.shard.evictions.pending:
             probe("mqtt.session.fenced")
             link.end(operation.handle, MqttError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session"))
             return
@@ -272,15 +272,18 @@ class Listeners:
 
     def _disconnect(self, link: ListenerLink, request: wire.Disconnect) -> None:
         link.attached.pop(request.handle, None)
-        if waiting := self._handovers.get(request.client_id):
-            waiting[:] = [(other, one) for other, one in waiting if other is not link or one.handle != request.handle]
-        if (session := self._owned(link, request.handle, request.client_id)) is not None:
-            wall_ms = self._clock.now_ms()
-            self._sessions.disconnect(
-                session, wall_ms, publishes_will=request.publishes_will, expiry_s=request.expiry_s
-            )
-            self._hand_over(request.client_id)
-        self._journal.after(partial(link.respond, request, None))
+        link.joining.pop(request.handle, None)
+        respond = partial(self._journal.after, partial(link.respond, request, None))
+        if (session := self._owned(link, request.handle, request.client_id)) is None:
+            respond()
+        elif request.is_in_doubt:
+            self._sessions.lose_reader(session)
+            eviction = self.shard.evictions.evict(session)
+            eviction.publishes_will, eviction.expiry_s = request.publishes_will, request.expiry_s
+            eviction.waiters.append(respond)
+        else:
+            self.shard.evictions.finish(session, publishes_will=request.publishes_will, expiry_s=request.expiry_s)
+            respond()
 
     def _join(self, link: ListenerLink, request: wire.Join) -> None:
         link.joining[request.handle] = None

@@ -42,10 +42,15 @@ class ClientSession(Protocol):
     Attributes:
         is_present: the Session Present flag.
         expiry_s: the session expiry interval, which `mqtt.session_expiry_s_max` may have lowered.
+        is_cut_off: messages were dropped as the connection ended. Nothing more may be acknowledged, because an outcome
+            that is shared with other connections does not say so.
     """
 
     is_present: bool
     expiry_s: int
+
+    @property
+    def is_cut_off(self) -> bool: ...
 
     def publish(self, publication: Publication, packet_id: int) -> Outcome:
         """Store a message in the log. With QoS 2, a packet ID that was not released stores nothing again.
@@ -90,8 +95,8 @@ class ClientSession(Protocol):
     def discard(self, packet_id: int) -> None:
         """Finish a message that is too large for the client, or that it has refused with PUBREC."""
 
-    def close(self, *, publishes_will: bool, expiry_s: int | None = None) -> None:
-        """End the connection. `expiry_s` is the interval in a DISCONNECT packet."""
+    def close(self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True) -> None:
+        """End the connection. `expiry_s` is that of a DISCONNECT packet. `is_settled`: all outcomes are known."""
 
 
 class Sessions(Protocol):

@@ -8,23 +8,27 @@ from itertools import islice
 from typing import Any, Final
 
 from logcluster.broker.mqtt.dispatching import Dispatching
+from logcluster.broker.mqtt.evictions import Evictions
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
+from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.forwarding import Forwarding, Line
 from logcluster.core.mqtt.inbox import Inbox, InboxHost
-from logcluster.core.mqtt.records import Owner
 from logcluster.core.mqtt.session import Session
 from logcluster.core.mqtt.sessions import Limits, Sessions
+from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.probes import probe
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.log_rate_limit import LogRateLimit
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb, mqtt_pb2_grpc
 from logcluster.wire.mqtt_records import decode_record
+from logcluster.wire.status import is_connection_refused
 
 log = get_logger("mqtt")
 
@@ -33,7 +37,10 @@ PROGRESS_DELAY_MS: Final = 100
 """Acknowledgements wait this long to be stored together. They are lost only if the listener fails too."""
 DEAD_OWNER_MS: Final = 2_000
 SILENT_OWNER_MS: Final = 30_000
-"""A connection ends when its link is lost for this long, or for `DEAD_OWNER_MS` if its broker is fenced or new."""
+"""A listener is suspected when its link is lost for this long, or for `DEAD_OWNER_MS` if its broker is fenced."""
+OWNER_GRACE_MS: Final = 5 * 60_000
+"""For this long, a suspicion ends a connection only to publish its will, and only if no queued message is lost."""
+PROBE_TIMEOUT_MS: Final = 500
 ITEMS_PER_TURN: Final = 250
 LOADS_MAX: Final = 8
 DROPS_LOG_INTERVAL_MS: Final = 60_000
@@ -51,6 +58,7 @@ class SessionShard:
         self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage)
         self.dispatching = Dispatching(access, retained, writer, self.sessions)
         self.following = self.dispatching.following
+        self.evictions = Evictions(access, self.sessions, scope)
         self._forwarder = LineForwarder(access, writer, self.sessions)
         self._forwarded: dict[Line, None] = {}
         self._due: dict[Inbox, None] = {}
@@ -67,7 +75,13 @@ class SessionShard:
                 self.sessions.restore(key, record)
         if not self.sessions.index.is_empty:
             self.following.start()
-        for work in (self.writer.run, self.dispatching.dispatch, self.dispatching.subscribe, self._tick):
+        for work in (
+            self.writer.run,
+            self.dispatching.dispatch,
+            self.dispatching.subscribe,
+            self._tick,
+            self._watch_owners,
+        ):
             self.spawn(work)
         for line in self.sessions.forwarding.lines.values():
             self._on_staged(line)
@@ -84,6 +98,7 @@ class SessionShard:
         self.dispatching.discard()
         self._due.clear()
         self._orphaned_ms.clear()
+        self.evictions.discard()
 
     def spawn(self, work: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
         """Start a task, unless the leadership has ended."""
@@ -191,7 +206,6 @@ class SessionShard:
     async def _tick(self) -> None:
         clock = self._clock
         while True:
-            await self._end_lost_connections()
             self.sessions.expire(clock.now_ms(), ITEMS_PER_TURN)
             self.dispatching.tick()
             self._log_drops()
@@ -199,17 +213,32 @@ class SessionShard:
             await clock.sleep_ms(TICK_MS if deadline_ms is None else min(max(deadline_ms - clock.now_ms(), 0), TICK_MS))
             await self.writer.room()
 
+    async def _watch_owners(self) -> None:
+        while True:
+            await self._end_lost_connections()
+            await self._clock.sleep_ms(TICK_MS)
+
     async def _end_lost_connections(self) -> None:
         sessions, now_ms, since = self.sessions, self._clock.monotonic_ms(), self._orphaned_ms
         since = self._orphaned_ms = {session: since.get(session, now_ms) for session in sessions.orphans}
-        ended_count = 0
+        brokers, ended_count = self.environment.metadata.image.brokers, 0
+        refuses: dict[int, bool] = {}
         for session, since_ms in list(since.items()):
-            owner = session.record.owner
-            if owner is None or session not in since or now_ms - since_ms < DEAD_OWNER_MS:
+            owner, lost_ms = session.record.owner, now_ms - since_ms
+            if owner is None or lost_ms < DEAD_OWNER_MS or session in self.evictions.pending:
                 continue
-            if now_ms - since_ms >= SILENT_OWNER_MS or self._is_dead(owner):
+            broker = brokers.get(owner.broker_id)
+            if broker is None or broker.incarnation_id != owner.incarnation_id or lost_ms >= OWNER_GRACE_MS:
+                is_over = True
+            elif session.record.will is not None and session.survives_for(OWNER_GRACE_MS):
+                is_over = broker.is_fenced or lost_ms >= SILENT_OWNER_MS
+            else:
+                if owner.broker_id not in refuses:
+                    refuses[owner.broker_id] = broker.is_fenced and await self._refuses_connections(broker)
+                is_over = refuses[owner.broker_id]
+            if is_over and session in since and session.record.owner == owner:
                 probe("mqtt.session.owner_lost")
-                sessions.disconnect(session, self._clock.now_ms(), publishes_will=True)
+                self.evictions.evict(session)
                 if (ended_count := ended_count + 1) % ITEMS_PER_TURN == 0:
                     await self._clock.sleep_ms(0)
 
@@ -217,9 +246,18 @@ class SessionShard:
         """A session has a reader again."""
         self._orphaned_ms.pop(session, None)
 
-    def _is_dead(self, owner: Owner) -> bool:
-        broker = self.environment.metadata.image.brokers.get(owner.broker_id)
-        return broker is None or broker.is_fenced or broker.incarnation_id != owner.incarnation_id
+    async def _refuses_connections(self, broker: BrokerRegistration) -> bool:
+        """Whether a broker's process has exited. The port of a paused one stays open."""
+
+        async def remote(channel: Any, timeout_ms: int) -> None:
+            stub: Any = mqtt_pb2_grpc.MqttShardServiceStub(channel)
+            await stub.ReadMqttLog(pb.ReadMqttLogRequest(finds_ends=True), timeout=timeout_ms / 1000)
+
+        try:
+            await self.environment.peers.call_once(broker, local=None, remote=remote, timeout_ms=PROBE_TIMEOUT_MS)
+        except LogClusterError as error:
+            return is_connection_refused(error.__cause__ or error)
+        return False
 
     def _log_drops(self) -> None:
         dropped = self._host.dropped

@@ -7,9 +7,9 @@ that has been idle for a few seconds.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.relay.carriers import (
@@ -24,7 +24,7 @@ from logcluster.broker.relay.carriers import (
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
-from logcluster.core.relay.outbox import BATCH_BYTES_MAX, Attempt, Batch, Identities, Outbox
+from logcluster.core.relay.outbox import BATCH_BYTES_MAX, Attempt, Batch, Identities, Identity, Outbox
 from logcluster.model.errors import Disconnected, LogClusterError, Overloaded, QueueFull, ShuttingDown
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.routing.entries import NamedQueue
@@ -63,13 +63,23 @@ def queue_key(queue: Target) -> Hashable:
     return queue.topic_id or (queue.virtual_host, queue.name, queue.id)
 
 
+class Epochs(Protocol):
+    """Chooses the identities of a publisher whose messages may be fenced. A queue keeps its identity while it can."""
+
+    def current(self) -> Identity:
+        """Return the identity for a queue that has none."""
+
+    def on_spent(self, identity: Identity, unstored: Iterable[Confirmation]) -> None:
+        """A queue needs a later identity. Its batches are dropped, and their confirmations never complete."""
+
+
 class _Line:
     """The outbox of one queue, and what waits for it."""
 
-    __slots__ = ("address", "destination", "idle_sweeps", "outbox", "queue", "room", "timer")
+    __slots__ = ("address", "destination", "identities", "idle_sweeps", "outbox", "queue", "room", "timer")
 
     def __init__(self, queue: Target, identities: Identities) -> None:
-        self.queue = queue
+        self.queue, self.identities = queue, identities
         self.outbox: Outbox[Confirmation]
         if isinstance(queue, LogPartition):
             self.address = Address(queue.topic, queue.topic_id, queue.partition)
@@ -103,6 +113,7 @@ class Publisher:
 
     Args:
         take_producer_id: returns an unused producer ID.
+        epochs: used instead of that.
         is_gone: whether a queue that cannot be reached has been deleted.
         on_refused: is told of each message that the length limit of a durable queue refused.
 
@@ -115,21 +126,25 @@ class Publisher:
         carrier: Carrier,
         *,
         metadata: MetadataLoader,
-        take_producer_id: Callable[[], Awaitable[int]],
-        is_gone: Callable[[NamedQueue], bool],
-        on_refused: Callable[[NamedQueue, Message], None],
+        take_producer_id: Callable[[], Awaitable[int]] | None = None,
+        epochs: Epochs | None = None,
+        is_gone: Callable[[NamedQueue], bool] = lambda _: False,
+        on_refused: Callable[[NamedQueue, Message], None] = lambda *_: None,
         clock: Clock,
         scope: TaskScope,
     ) -> None:
         self._carrier = carrier
         self._metadata = metadata
         self._take_producer_id = take_producer_id
+        self._epochs = epochs
         self._is_gone = is_gone
         self._on_refused = on_refused
         self._clock = clock
         self._scope = scope
         self._identities = Identities()
         self._lines: dict[Hashable, _Line] = {}
+        self._resting: dict[Hashable, _Line] = {}
+        """With `epochs`, the lines of idle queues, for their sequence numbers."""
         self._due: dict[_Line, None] = {}
         self._is_flush_due = False
         self._is_asking_for_id = False
@@ -206,17 +221,25 @@ class Publisher:
             self._sweep_timer.cancel()
 
     def _open_line(self, queue: Target) -> _Line:
-        line = self._lines[queue_key(queue)] = _Line(queue, self._identities)
+        if (former := self._resting.pop(queue_key(queue), None)) is not None:
+            line = _Line(queue, former.identities)
+            line.outbox.succeed(former.outbox)
+        else:
+            line = _Line(queue, self._identities if self._epochs is None else Identities(self._epochs.current()))
+        self._lines[queue_key(queue)] = line
         if self._sweep_timer is None:
             self._sweep_timer = asyncio.get_running_loop().call_later(SWEEP_INTERVAL_MS / 1000, self._sweep)
         return line
 
     def _remove(self, line: _Line, error: LogClusterError | None) -> None:
+        self._confirm(line, self._discard(line, error))
+
+    def _discard(self, line: _Line, error: LogClusterError | None) -> list[Batch[Confirmation]]:
         del self._lines[queue_key(line.queue)]
         if line.timer is not None:
             line.timer.cancel()
         self.pending_bytes -= line.outbox.size_bytes
-        self._confirm(line, line.outbox.discard(error))
+        return line.outbox.discard(error)
 
     def _is_deleted(self, line: _Line) -> bool:
         """Messages for a deleted queue are confirmed. Those for a deleted topic time out."""
@@ -263,7 +286,12 @@ class Publisher:
                 self._remove(line, None)
             return 0
         if not outbox.identify():
-            self._ask_for_id()
+            if self._epochs is None or line.identities.only is None:
+                self._ask_for_id()
+            else:
+                batches = self._discard(line, None)
+                self._confirm(line, [batch for batch in batches if batch.is_stored])
+                self._epochs.on_spent(line.identities.only, [batch.ticket for batch in batches if not batch.is_stored])
             return 0
         if now_ms < outbox.retry_at_ms:
             if line.timer is None:
@@ -334,6 +362,8 @@ class Publisher:
                 line.idle_sweeps += 1
                 if line.idle_sweeps > IDLE_SWEEPS_MAX:
                     self._remove(line, None)
+                    if self._epochs is not None:
+                        self._resting[queue_key(line.queue)] = line
         loop = asyncio.get_running_loop()
         self._sweep_timer = loop.call_later(SWEEP_INTERVAL_MS / 1000, self._sweep) if self._lines else None
 
@@ -343,6 +373,7 @@ class Publisher:
             self._scope.spawn(self._obtain_id(), name="producer-id")
 
     async def _obtain_id(self) -> None:
+        assert self._take_producer_id is not None
         try:
             self._identities.set_producer_id(await self._take_producer_id())
         except LogClusterError:

@@ -12,6 +12,7 @@ from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.links import Links
 from logcluster.broker.mqtt.log_topics import LogTopics, Route
 from logcluster.broker.mqtt.ports import Outcome, Outgoing, Receiver
+from logcluster.broker.mqtt.publishing import FencedPublisher
 from logcluster.broker.relay.carriers import LogPartition
 from logcluster.broker.relay.publishing import Publisher
 from logcluster.broker.requests.access import Access, Operation
@@ -47,7 +48,9 @@ class MqttRequests:
     environment: MqttEnvironment
     topics: LogTopics
     links: Links
-    publisher: Publisher
+    publisher: FencedPublisher
+    relay: Publisher
+    """For the messages that belong to no connection."""
     access: Access
     quotas: Quotas
     storage: StorageQuotas
@@ -68,8 +71,9 @@ class MqttRequests:
             async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1000):
                 await self.topics.ensure()
                 will = None if request.will is None else self._will(caller, request.will.publication)
+                producer = await self.publisher.identity()
                 attachment = SessionAttachment(self.links, client_id, request.receive_max)
-                is_present = await attachment.connect(caller.principal, request, will)
+                is_present = await attachment.connect(caller.principal, request, will, producer)
             if attachment.error is not None:
                 raise attachment.error
         except BaseException as error:
@@ -143,6 +147,10 @@ class MqttSession:
 
     # Publishing
 
+    @property
+    def is_cut_off(self) -> bool:
+        return self._attachment.is_cut_off
+
     def publish(self, publication: Publication, packet_id: int) -> Outcome:
         requests = self._requests
         target = requests.authorize(self._caller, publication).target
@@ -158,14 +166,15 @@ class MqttSession:
                 check_writable(requests.environment.metadata.image.topic_by_name(target.topic))
             except LogClusterError as error:
                 raise mqtt_error(error) from error
-            message = requests.log_message(target, publication, self._client_id)
-            return self._attachment.publish(packet_id, message, message_size_bytes(message))
+            staged = requests.log_message(target, publication, self._client_id)
+            return self._attachment.publish(packet_id, staged, message_size_bytes(staged))
         publisher = requests.publisher
         headers = record_headers(publication, self._client_id)
-        outcome = publisher.publish(target, Message(publication.topic, publication.payload, headers))
-        if publisher.is_congested(target):
+        message = Message(publication.topic, publication.payload, headers)
+        outcome = publisher.publish(self._attachment, target, message)
+        if publisher.is_congested(self._attachment, target):
             self._congested = target
-        return outcome  # type: ignore[return-value]  # only the publisher sets its result
+        return outcome
 
     def _count(self, publication: Publication) -> None:
         size_bytes = len(publication.topic) + len(publication.payload)
@@ -185,7 +194,7 @@ class MqttSession:
                 return wait_ms
             self._publish_at_ms = 0
         if self._congested is not None:
-            if requests.publisher.is_congested(self._congested):
+            if requests.publisher.is_congested(self._attachment, self._congested):
                 return BACKLOG_DELAY_MS
             self._congested = None
         return (
@@ -304,7 +313,8 @@ class MqttSession:
         self._attachment.window.discard(packet_id)
         self._attachment.notify()
 
-    def close(self, *, publishes_will: bool, expiry_s: int | None = None) -> None:
+    def close(self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True) -> None:
+        self._attachment.is_in_doubt |= not is_settled
         if self._delivery_timer is not None:
             self._delivery_timer.cancel()
         if expiry_s is not None:

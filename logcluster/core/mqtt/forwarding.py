@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.journal import Journal
+from logcluster.core.mqtt.journal import Effect, Journal
 from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.records import LineRecord, LogMessage, StagedRecord
 from logcluster.core.replication.producer_state import NO_PRODUCER_ID, advance_sequence
@@ -64,12 +64,12 @@ class Forwarding:
         on_staged: called when a line is no longer empty.
 
     Attributes:
-        newest: the last staged message of each client that has one.
+        newest: the last staged message of each client in each line that has one.
     """
 
     def __init__(self, journal: Journal, on_staged: Callable[[Line], None]) -> None:
         self.lines: dict[tuple[str, int], Line] = {}
-        self.newest: dict[str, Staged] = {}
+        self.newest: dict[str, dict[Line, Staged]] = {}
         self.size_bytes = 0
         self._journal = journal
         self._on_staged = on_staged
@@ -83,7 +83,7 @@ class Forwarding:
         name = record.message.topic, record.message.partition
         if name not in self.lines:
             self.restore_line(LineRecord(*name))
-        staged = self.newest[record.client_id] = Staged(number, record)
+        staged = self.newest.setdefault(record.client_id, {})[self.lines[name]] = Staged(number, record)
         self.lines[name].staged.append(staged)
         self.size_bytes += staged.size_bytes
         self._last_number = number
@@ -103,6 +103,13 @@ class Forwarding:
         if len(line.staged) == 1:
             self._on_staged(line)
         return staged
+
+    def after_all_of(self, client_id: str, effect: Effect) -> None:
+        """Run an effect when a client has no staged message, which may be now."""
+        if newest := self.newest.get(client_id):
+            next(iter(newest.values())).waiters.append(lambda _: self.after_all_of(client_id, effect))
+        else:
+            effect()
 
     def set_producer(self, line: Line, producer_id: int) -> None:
         """Continue with an unused producer ID. No attempt with the former ID may have stored the sealed batch."""
@@ -127,8 +134,10 @@ class Forwarding:
         for staged in finished:
             self._journal.delete(records.numbered_key(records.STAGED, staged.number))
             self.size_bytes -= staged.size_bytes
-            if self.newest.get(staged.record.client_id) is staged:
-                del self.newest[staged.record.client_id]
+            if (newest := self.newest[staged.record.client_id])[line] is staged:
+                del newest[line]
+                if not newest:
+                    del self.newest[staged.record.client_id]
         # A former leader may still send a refused batch, so no other batch may have its numbers.
         producer_id = record.producer_id if is_stored else NO_PRODUCER_ID
         sequence = advance_sequence(record.sequence, record.sealed_count)

@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from logcluster.core.coordinators.machine import Coordinator, Entity, RecordCodec
 from logcluster.core.mqtt.messages import Headers
 from logcluster.core.mqtt.requests import Subscription
+from logcluster.core.relay.outbox import Identity
 
 Change: TypeAlias = tuple[bytes, bytes | None]
 """A key without `PREFIX`, and its encoded value. None deletes the key."""
@@ -31,6 +32,8 @@ PACKET_ID: Final = b"e"
 LINE: Final = b"f"
 STAGED: Final = b"g"
 GARBAGE: Final = b"h"
+PRODUCER: Final = b"i"
+"""The producer ID and epoch with which a session's connection appends. It needs `MQTT_FENCING_LEVEL`."""
 CHUNK: Final = b"x"
 """This kind and the next stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -167,6 +170,7 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     LINE: LineRecord,
     STAGED: StagedRecord,
     GARBAGE: Mark,
+    PRODUCER: Identity,
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }

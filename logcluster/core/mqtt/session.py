@@ -10,6 +10,7 @@ from logcluster.core.mqtt.inbox import Inbox, Reader
 from logcluster.core.mqtt.records import SessionRecord
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
 from logcluster.core.mqtt.topics import SHARE_PREFIX, FilterTree, has_wildcard, split_share
+from logcluster.core.relay.outbox import Identity
 
 SHARE_ID_PREFIX: Final = SHARE_PREFIX.decode()
 CACHED_TARGETS_MAX: Final = 50_000
@@ -25,16 +26,18 @@ class Session:
         reader: the owner's attachment, or None if there is no owner or its link is lost.
         inbox: None while it is empty and there is no owner, to save memory.
         packet_ids: of the QoS 2 messages from the client that await PUBREL, with those that are still staged.
+        producer: the latest producer epoch that the owner may use for QoS 0 and 1.
         noted_ms: the time of its entry in the heap of deadlines.
     """
 
-    __slots__ = ("id", "inbox", "noted_ms", "packet_ids", "reader", "record", "subscriptions")
+    __slots__ = ("id", "inbox", "noted_ms", "packet_ids", "producer", "reader", "record", "subscriptions")
 
     def __init__(self, session_id: int, record: SessionRecord) -> None:
         self.id = session_id
         self.record = record
         self.subscriptions: dict[bytes, Subscription] = {}
         self.packet_ids: dict[int, Staged | None] = {}
+        self.producer: Identity | None = None
         self.reader: Reader | None = None
         self.inbox: Inbox | None = None
         self.noted_ms: int | None = None
@@ -42,6 +45,10 @@ class Session:
     @property
     def is_shared(self) -> bool:
         return self.record.client_id.startswith(SHARE_ID_PREFIX)
+
+    def survives_for(self, duration_ms: int) -> bool:
+        """Whether no subscription, and so no queued message, would be lost this long after the connection's end."""
+        return not self.subscriptions or self.record.expiry_s * 1000 >= duration_ms
 
     @property
     def expires_at_ms(self) -> int | None:

@@ -18,7 +18,9 @@ from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import InboxRecord, LogMessage, Mark, SessionRecord, StagedRecord
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
 from logcluster.core.mqtt.session import Session, SubscriptionIndex
+from logcluster.core.relay.outbox import Identity
 from logcluster.model.caller import ANONYMOUS
+from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 
@@ -88,6 +90,8 @@ class Sessions:
             self._last_id = max(self._last_id, record.session_id)
             if (sender := self._by_id.get(record.session_id)) is not None and record.packet_id in sender.packet_ids:
                 sender.packet_ids[record.packet_id] = staged
+        elif kind == records.PRODUCER:
+            self._by_id[number].producer = record
         elif kind == records.GARBAGE:
             self.garbage[number] = None
             self._last_id = max(self._last_id, number)
@@ -145,7 +149,7 @@ class Sessions:
         return session
 
     def connect(self, wanted: SessionRecord, reader: Reader, *, clean_start: bool) -> Session:
-        """Give a session to `wanted.owner`, and fence its former owner. Repeating this changes nothing.
+        """Give a session that has no other owner to `wanted.owner`. Repeating this changes nothing.
 
         Raises:
             MqttError: as `check_connect`.
@@ -156,9 +160,7 @@ class Sessions:
             self.resume(session, reader, received_end=0)
             return session
         if session is not None and session.record.owner is not None:
-            probe("mqtt.session.taken_over")
-            self._end_connection(session, taken_over())
-            self.disconnect(session, wall_ms, publishes_will=True)
+            raise InvariantViolation("a connection must end before the next one begins", client_id=wanted.client_id)
         if session is not None and clean_start and self.is_live(session):
             self.delete(session, wall_ms)
         is_present = session is not None and self.is_live(session)
@@ -169,6 +171,15 @@ class Sessions:
         self._journal.end()
         self.resume(session, reader, received_end=0)
         return session
+
+    def set_producer(self, session: Session, producer: Identity | None) -> None:
+        """Store the producer epoch of the owner. The caller ends the operation."""
+        if producer != session.producer:
+            session.producer, key = producer, records.numbered_key(records.PRODUCER, session.id)
+            if producer is None:
+                self._journal.delete(key)
+            else:
+                self._journal.put(key, producer)
 
     def resume(self, session: Session, reader: Reader, *, received_end: int) -> None:
         """Continue with the owner on a new link. It has received the entries below `received_end`."""
@@ -194,13 +205,16 @@ class Sessions:
         session.reader = None
         self.orphans[session] = None
 
-    def _end_connection(self, session: Session, error: MqttError) -> None:
+    def end_connection(self, session: Session, error: MqttError) -> bool:
+        """Ask the owner to close the connection. Return False if its link is lost."""
         if session.reader is not None:
             session.reader.channel.end(session.reader.handle, error)
+        return session.reader is not None
 
     def disconnect(self, session: Session, wall_ms: int, *, publishes_will: bool, expiry_s: int | None = None) -> None:
-        """End the owner's connection. This may end the session."""
+        """End the owner's connection, which can append nothing more. This may end the session."""
         self.lose_reader(session)
+        self.set_producer(session, None)
         del self.orphans[session]
         self.connected_count -= 1
         record = session.record
@@ -226,12 +240,9 @@ class Sessions:
         self._note_deadline(session)
 
     def delete(self, session: Session, wall_ms: int) -> None:
-        """Delete a session, close its connection, and publish its will."""
+        """Delete a session that has no owner, and publish its delayed will."""
         journal = self._journal
-        if session.record.owner is not None:
-            self._end_connection(session, MqttError(Reason.ADMINISTRATIVE_ACTION, "the session was deleted"))
-            self.connected_count -= 1
-        elif session.inbox is not None:  # the members of a shared subscription must subscribe again
+        if session.inbox is not None:  # the members of a shared subscription must subscribe again
             for reader in session.inbox.readers:
                 reader.channel.end(
                     reader.handle, MqttError(Reason.ADMINISTRATIVE_ACTION, "the subscription was deleted")
@@ -247,9 +258,7 @@ class Sessions:
             journal.when_stored(partial(self._on_garbage, session.id))
         journal.delete(records.numbered_key(records.SESSION, session.id))
         journal.end()
-        session.record = session.record._replace(owner=None)
-        session.reader = session.inbox = None
-        self.orphans.pop(session, None)
+        session.inbox = None
         self.shared.pop(session.record.client_id, None)
         del self._by_id[session.id], self.by_client_id[session.record.client_id]
 
@@ -337,7 +346,7 @@ class Sessions:
             staged = session.packet_ids[packet_id]
         elif self.forwarding.size_bytes >= STAGED_BYTES_MAX:
             # Later messages of this connection must not overtake the refused one.
-            self._end_connection(session, MqttError(Reason.SERVER_BUSY, "too many QoS 2 messages wait to be stored"))
+            self.end_connection(session, MqttError(Reason.SERVER_BUSY, "too many QoS 2 messages wait to be stored"))
             self.lose_reader(session)
             return
         else:

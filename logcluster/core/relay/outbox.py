@@ -55,10 +55,13 @@ class Identities:
     """Gives every new run of sequence numbers a higher epoch of the broker's producer ID.
 
     An idle queue therefore needs no state here, and a partition remembers one producer for each broker.
+
+    Args:
+        only: the one identity to give instead.
     """
 
-    def __init__(self) -> None:
-        self._next: Identity | None = None
+    def __init__(self, only: Identity | None = None) -> None:
+        self.only = self._next = only
 
     def set_producer_id(self, producer_id: int) -> None:
         """Continue with an unused producer ID."""
@@ -68,7 +71,8 @@ class Identities:
         """Return an unused identity, or None if a new producer ID is needed."""
         identity = self._next
         if identity is not None:
-            self._next = Identity(identity.producer_id, identity.epoch + 1) if identity.epoch < EPOCH_MAX else None
+            has_more = self.only is None and identity.epoch < EPOCH_MAX
+            self._next = Identity(identity.producer_id, identity.epoch + 1) if has_more else None
         return identity
 
     def retire(self, producer_id: int) -> None:
@@ -269,6 +273,10 @@ class Outbox(Generic[Ticket]):
         self.redirect()
         return [self._pop(error) for _ in range(len(self.batches))]
 
+    def succeed(self, former: Outbox[Ticket]) -> None:
+        """Continue the sequence numbers of an empty outbox with the same `Identities`, which is not used again."""
+        self._identity, self._next_sequence = former._identity, former._next_sequence
+
     def _window(self) -> list[Batch[Ticket]]:
         return list(islice(self.batches, PRODUCER_BATCHES_REMEMBERED))
 
@@ -301,7 +309,8 @@ class Outbox(Generic[Ticket]):
         if isinstance(error, InvalidProducerEpoch):
             assert self._identity is not None
             self._identities.retire(self._identity.producer_id)
-            self._fail_uncertain(resolved)
+            if "is_unstored" not in error.facts:
+                self._fail_uncertain(resolved)
             self._start_over()
         elif isinstance(error, OutOfOrderSequenceNumber | UnknownProducerId) and not self._is_overtaken:
             self._start_over()

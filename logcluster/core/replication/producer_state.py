@@ -72,7 +72,8 @@ class ProducerEntry:
     """The state of one producer ID."""
 
     __slots__ = (
-        "batches", "coordinator_epoch", "is_pinned", "last_seen_ms", "marker_number", "marker_offset", "producer_epoch",
+        "batches", "coordinator_epoch", "fenced", "is_pinned", "last_seen_ms", "marker_number", "marker_offset",
+        "producer_epoch",
     )  # fmt: skip
 
     def __init__(self, producer_epoch: int, last_seen_ms: int) -> None:
@@ -80,6 +81,8 @@ class ProducerEntry:
         self.last_seen_ms = last_seen_ms
         """Monotonic time of the last append, or of reading it back from the disk."""
         self.batches: list[ProducerBatch] = []
+        self.fenced: tuple[int, list[ProducerBatch]] | None = None
+        """The epoch and the batches that a marker has fenced outside a transaction; None if unknown. Not stored."""
         self.is_pinned = False
         """Neither expiry nor eviction may drop it (an open transaction)."""
         self.coordinator_epoch = -1
@@ -93,6 +96,11 @@ class ProducerEntry:
 def advance_sequence(sequence: int, count: int) -> int:
     """The sequence number `count` records after `sequence`."""
     return (sequence + count) % _SEQUENCE_MODULUS
+
+
+def _find(batches: list[ProducerBatch], base_sequence: int, record_count: int) -> ProducerBatch | None:
+    sequences = base_sequence, advance_sequence(base_sequence, record_count - 1)
+    return next((batch for batch in reversed(batches) if batch[:2] == sequences), None)
 
 
 class ProducerStates:
@@ -144,19 +152,24 @@ class ProducerStates:
                 # The common case. No remembered batch starts here: five batches do not go round 2^31 sequences.
                 # A producer that keeps its epoch may have written here so long ago that only its last marker is known.
                 return None
-            last_sequence = advance_sequence(base_sequence, record_count - 1)
-            for batch in reversed(batches):
-                if batch.first_sequence == base_sequence and batch.last_sequence == last_sequence:
-                    return batch
+            if (batch := _find(batches, base_sequence, record_count)) is not None:
+                return batch
             probe("producer.out_of_order_refused")
             raise OutOfOrderSequenceNumber(
                 producer_id=producer_id, base_sequence=base_sequence, expected_sequence=expected
             )
         if producer_epoch < known_epoch:
-            probe("producer.epoch_fenced")
-            raise InvalidProducerEpoch(
+            error = InvalidProducerEpoch(
                 producer_id=producer_id, producer_epoch=producer_epoch, current_producer_epoch=known_epoch
             )
+            # An MQTT listener continues in a later epoch, so it must learn what became of a batch in doubt.
+            if entry.fenced is not None and producer_epoch >= entry.fenced[0]:
+                fenced = entry.fenced[1] if producer_epoch == entry.fenced[0] else []
+                if (stored := _find(fenced, base_sequence, record_count)) is not None:
+                    return stored
+                error.facts["is_unstored"] = "true"
+            probe("producer.epoch_fenced")
+            raise error
         if base_sequence != 0:
             probe("producer.new_epoch_refused_in_mid_sequence")
             raise OutOfOrderSequenceNumber(
@@ -186,10 +199,16 @@ class ProducerStates:
         entry = entries.pop(producer_id, None)
         if entry is None:
             entry = ProducerEntry(producer_epoch, now_ms)
+            if base_sequence < 0:
+                entry.fenced = -1, []
             if len(entries) >= self._producers_max:
                 self._evict()
         elif producer_epoch != entry.producer_epoch:
             probe("producer.new_epoch_accepted")
+            if base_sequence >= 0 or entry.is_pinned or entry.marker_number >= 0:
+                entry.fenced = None
+            elif entry.batches:
+                entry.fenced = entry.producer_epoch, entry.batches
             entry.producer_epoch = producer_epoch
             entry.batches = []
             entry.marker_number = -1

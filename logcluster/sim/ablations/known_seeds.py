@@ -70,6 +70,8 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "mqtt-release-before-pubrel": KnownSeed(9, duration_ms=4_000),
     "mqtt-listener-knows-repeats": KnownSeed(1, duration_ms=4_000),
     "mqtt-takeover-fences": KnownSeed(6, duration_ms=4_000),
+    "mqtt-epoch-fenced": KnownSeed(4),
+    "mqtt-epoch-granted": KnownSeed(4),
     "mqtt-will-of-dead-broker": KnownSeed(1, duration_ms=4_000),
     "mqtt-subscribe-at-log-end": KnownSeed(22, duration_ms=4_000),
     "mqtt-retained-before-store": KnownSeed(4, duration_ms=4_000),

@@ -5,7 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from logcluster.broker.mqtt.connection import SessionAttachment
 from logcluster.broker.mqtt.dispatching import Dispatching
+from logcluster.broker.mqtt.evictions import Evictions
 from logcluster.broker.mqtt.listeners import Listeners
 from logcluster.broker.mqtt.retained import RetainedShard
 from logcluster.broker.mqtt.shard import SessionShard
@@ -90,9 +92,30 @@ ABLATIONS: Final = (
         source="MQTT 5, section 3.1.4, and a PUBLISH that is delayed on the old connection",
         expected=frozenset({"mqtt-stored-twice"}),
         patch=Patch(
-            Edit(Listeners._connect, "if may_wait and ", "if False and "),
-            Edit(Sessions.connect, "self._end_connection(session, taken_over())", "pass"),
+            Edit(Evictions.evict, "error is not None and ", "False and "),
+            Edit(Evictions._evict, "and session.producer is not None", "and False"),
             Edit(Listeners._session_of, "session.reader is reader", "self._sessions.is_live(session)"),
+        ),
+    ),
+    _ablation(
+        name="mqtt-epoch-fenced",
+        safeguard="a shard fences the producer epoch of a lost connection in every partition before it ends it",
+        promise="P4",
+        source="MQTT 5, section 4.6, and a broker that wakes from a pause with unread packets",
+        expected=frozenset({"mqtt-stale-write"}),
+        profile="mqtt-pauses",
+        patch=Patch(Edit(Evictions._evict, "and session.producer is not None", "and False")),
+    ),
+    _ablation(
+        name="mqtt-epoch-granted",
+        safeguard="a connection publishes in a later producer epoch only after its shard has stored that epoch",
+        promise="P4",
+        source="KIP-98: a fenced producer cannot choose its next epoch",
+        expected=frozenset({"mqtt-stale-write"}),
+        profile="mqtt-pauses",
+        patch=Patch(
+            Edit(SessionAttachment.use_producer, "if self.has_ended:", "if False:"),
+            Edit(SessionAttachment.use_producer, "if producer is not None:", "if False:"),
         ),
     ),
     _ablation(
@@ -101,7 +124,7 @@ ABLATIONS: Final = (
         promise="P1",
         source="MQTT 5, section 3.1.2.5: the will is published when the server fails",
         expected=frozenset({"mqtt-will-lost"}),
-        patch=Patch(Edit(SessionShard._tick, "await self._end_lost_connections()", "pass")),
+        patch=Patch(Edit(SessionShard._watch_owners, "await self._end_lost_connections()", "pass")),
     ),
     _ablation(
         name="mqtt-subscribe-at-log-end",

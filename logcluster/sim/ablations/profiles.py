@@ -381,6 +381,9 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             faults_per_s=(0.4, 1.5),
             mqtt=True,
         ),
+        "mqtt-pauses": Profile(
+            [Ingredient(_K.PAUSE, 1, ("random", "leader"), (1_200, 9_000))], faults_per_s=(0.3, 0.7), mqtt=True
+        ),
         "mqtt-lag": Profile(
             [
                 Ingredient(_K.DELAY, 1, ("random",), (1_000, 4_000)),

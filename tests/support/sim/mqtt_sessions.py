@@ -114,6 +114,10 @@ class MqttCluster(Relays):
         topic = self.nodes[seen_by].node.context.image().topic_by_name(MQTT_SESSIONS_TOPIC)
         return topic.partitions[self.shard_index(client_id, seen_by)].leader_id
 
+    def log_leader_of(self, topic, seen_by=0):
+        target = self.component(seen_by).host.access.topics.route(topic.encode()).target
+        return self.nodes[seen_by].node.context.image().partition(target.topic_id, target.partition).leader_id
+
     def shards(self):
         hosts = [self.component(broker_id).host for broker_id, node in self.nodes.items() if node.node is not None]
         return [listeners.shard for host in hosts for listeners in host.served.values()]
@@ -138,3 +142,17 @@ class MqttCluster(Relays):
             client.consumer(topic, start="earliest", until="end") as consumer,
         ):
             return [record async for record in consumer]
+
+
+def scenario(**settings):
+    """Run a coroutine function with a cluster, as a test."""
+
+    def decorate(function):
+        def test(monkeypatch):
+            cluster = MqttCluster(**settings)
+            cluster.monkeypatch = monkeypatch
+            cluster.run(function)
+
+        return test
+
+    return decorate

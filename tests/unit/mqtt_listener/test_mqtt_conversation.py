@@ -59,6 +59,15 @@ async def test_acks_wait_for_their_outcome_and_for_all_earlier_ones_and_share_a_
     assert (totals.published, totals.acknowledged, totals.refused) == (4, 3, 1)
 
 
+async def test_a_shared_outcome_is_not_acknowledged_to_a_connection_that_was_cut_off(rig: Rig) -> None:
+    (dropped, session), (stored, _) = await rig.open(), await rig.open()
+    for wire in (dropped, stored):
+        await wire.send(message(1))
+    session.is_cut_off = True
+    rig.sessions.finish(b"a")
+    assert (brief(await dropped.send()), brief(await stored.send())) == ([], [(p.PUBACK, 1, 0)])
+
+
 async def test_an_outcome_has_one_callback_for_all_its_messages_and_connections(rig: Rig) -> None:
     for _ in range(3):
         await (await rig.open())[0].send(message(1), message(2, b"b"), message(3))

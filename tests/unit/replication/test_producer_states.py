@@ -178,3 +178,21 @@ def test_truncation_asks_for_a_rebuild_only_when_something_is_cut() -> None:
     put(states, 0, offset=10, count=5)
     assert not states.must_rebuild_after_truncation(15)
     assert states.must_rebuild_after_truncation(14)
+
+
+@pytest.mark.parametrize("state", ["plain", "transactional", "reloaded"])
+def test_a_fenced_epoch_is_resolved_only_while_its_batches_are_known_and_in_no_transaction(state: str) -> None:
+    producers = ProducerStates()
+    producers.record(7, 0, 0, base_offset=0, last_offset=1, timestamp_ms=0, now_ms=0)
+    if state == "transactional":
+        producers.record_transactional(7, 0)
+    for epoch in (1, 2):
+        producers.record(7, epoch, -1, base_offset=epoch + 1, last_offset=epoch + 1, timestamp_ms=0, now_ms=0)
+    if state == "reloaded":
+        producers.load_snapshot(producers.encode_snapshot(4), now_ms=0)
+    if state == "plain":
+        assert producers.check_append(7, 0, 0, 2) == (0, 1, 0, 1, 0)
+    for epoch, sequence in ((0, 2), (1, 0)) if state == "plain" else ((0, 0),):
+        with pytest.raises(InvalidProducerEpoch) as refused:
+            producers.check_append(7, epoch, sequence, 2)
+        assert ("is_unstored" in refused.value.facts) == (state == "plain")

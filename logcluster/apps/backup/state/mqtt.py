@@ -38,7 +38,7 @@ ReadShard = Callable[[Sequence[bytes]], AsyncIterator[list[Pair]]]
 TOPICS: Final = {sections.MQTT_SESSIONS: MQTT_SESSIONS_TOPIC, sections.MQTT_RETAINED: MQTT_RETAINED_TOPIC}
 _COUNTED: Final = {sections.MQTT_SESSIONS: "mqtt_sessions", sections.MQTT_RETAINED: "retained_messages"}
 _OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.PACKET_ID, records.CHUNK)
-_KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind != records.GARBAGE)
+_KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind not in (records.GARBAGE, records.PRODUCER))
 
 
 async def save_mqtt(write_section: WriteSection, shards: Mapping[str, Sequence[ReadShard]]) -> dict[str, int]:

@@ -19,6 +19,7 @@ ANOMALIES: Final = {
     "mqtt-stored-twice": "the log has a message of QoS 0 or 2 at most once, and one of QoS 1 at most once per attempt",
     "mqtt-refused-stored": "a message that was refused with a reason code is not in the log",
     "mqtt-order": "the log has the messages of one publisher and topic in order, and subscribers receive that order",
+    "mqtt-stale-write": "no message of a connection follows, in its topic, one of the same client's later connection",
     "mqtt-lost": "a subscription receives every message of QoS 1 or 2 that was published after its SUBACK",
     "mqtt-share-lost": "a member of a shared subscription acknowledges every message of QoS 1 or 2",
     "mqtt-repeated": "a delivery of QoS 0 or 2 happens once, and one of QoS 1 is repeated only after a reconnect",

@@ -13,7 +13,7 @@ from logcluster.node.mqtt_sessions import MqttSessions
 from logcluster.sim.world import World
 
 _OF_SHARDS: Final = frozenset({records.CURSORS, records.LINE})
-_OF_SESSIONS: Final = frozenset({records.SESSION, records.SUBSCRIPTION, records.INBOX})
+_OF_SESSIONS: Final = frozenset({records.SESSION, records.SUBSCRIPTION, records.INBOX, records.PRODUCER})
 
 
 def queued(world: World) -> list[str]:
@@ -43,7 +43,7 @@ def remaining(world: World) -> list[str]:
                 f"connections in shard {index}": sessions.connected_count + len(sessions.orphans),
                 f"bytes of subscriptions in shard {index}": sessions.index.size_bytes,
                 f"readers in shard {index}": sum(len(link.attached) for link in listeners._links.values()),
-                f"takeovers in shard {index}": len(listeners._handovers),
+                f"takeovers in shard {index}": len(listeners.shard.evictions.pending),
             }
         found += [f"{name} has {count} {what}" for what, count in counts.items() if count]
     return found

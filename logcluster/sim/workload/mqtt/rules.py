@@ -100,6 +100,9 @@ class Judge:
             for first, second in combinations(stream, 2):
                 if second.sent < first.sent and _must_precede(second, first):
                     yield "mqtt-order", f"{first} is stored before {second}"
+                for old, new in ((first, second), (second, first)):
+                    if old.connections[-1] < new.connections[0] and self._copies(old)[-1] > self._copies(new)[0]:
+                        yield "mqtt-stale-write", f"{old} of connections {old.connections} is stored after {new}"
 
     # Deliveries.
 

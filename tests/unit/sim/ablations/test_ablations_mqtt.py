@@ -40,6 +40,14 @@ def test_an_unfenced_connection_stores_a_message_twice() -> None:
     proves("mqtt-takeover-fences")
 
 
+def test_an_unfenced_epoch_lets_a_paused_broker_store_old_messages() -> None:
+    proves("mqtt-epoch-fenced")
+
+
+def test_an_epoch_that_a_listener_chooses_alone_stores_old_messages() -> None:
+    proves("mqtt-epoch-granted")
+
+
 def test_the_wills_of_a_dead_broker_need_their_shard() -> None:
     proves("mqtt-will-of-dead-broker")
 

@@ -64,6 +64,15 @@ def test_a_log_against_the_publishers_order_is_reported() -> None:
     assert story.verdict() == {"mqtt-order"}
 
 
+def test_a_message_of_a_replaced_connection_after_one_of_its_successor_is_reported() -> None:
+    story = Story()
+    story.publish(0)
+    story.publish(1).connections = [1]
+    assert not story.verdict()
+    story.log.reverse()
+    assert story.verdict() == {"mqtt-stale-write"}
+
+
 def test_deliveries_against_the_logs_order_are_reported() -> None:
     story = Story()
     story.subscribe()

@@ -1,0 +1,189 @@
+"""A paused broker stores nothing for the MQTT connections that it has lost, and keeps those that it has not."""
+
+import asyncio
+
+import pytest
+from support.sim.mqtt_sessions import scenario
+
+from logcluster.broker.mqtt import publishing, shard
+from logcluster.broker.mqtt.admin import MqttAdministration
+from logcluster.broker.mqtt.forwarder import LineForwarder
+from logcluster.core.mqtt import records
+from logcluster.core.mqtt.messages import Publication
+from logcluster.core.mqtt.reasons import MqttError
+from logcluster.core.mqtt.requests import Will
+from logcluster.core.relay import outbox
+
+pytestmark = pytest.mark.medium
+
+WILL = Will(Publication(b"status", b"offline", 1, retain=True))
+CLEAN = {"clean": True, "expiry_s": 0}
+
+
+async def values(cluster, key=None):
+    return [record.value for record in await cluster.logged() if key in (None, record.key)]
+
+
+async def bystander_of(cluster, client_id):
+    """Return a broker that leads neither the client's shard nor the log, which have one partition each."""
+    await cluster.connect("first")
+    return min(set(cluster.nodes) - {cluster.coordinator_of(client_id), cluster.log_leader_of("t")})
+
+
+def send(device, topic, payload, qos=1):
+    """Publish at once, as a listener does with the packets that it reads after a pause."""
+    return device.call(device.session.publish, Publication(topic.encode(), payload, qos, retain=True), 1)
+
+
+@pytest.mark.small
+@scenario(partitions=1)
+async def test_a_paused_broker_stores_nothing_for_the_connections_that_were_taken_over(cluster):
+    paused = await bystander_of(cluster, "device")
+    old = [await cluster.connect(f"device-{qos}", paused, clean=qos == 1) for qos in (0, 1, 2)]
+    neighbour = await cluster.connect("neighbour", paused, **CLEAN)
+    await old[0].subscribe("kept")
+    cluster.nodes[paused].pause()
+    for qos in (0, 1, 2):
+        await (await cluster.connect(f"device-{qos}", (paused + 1) % 3)).publish("t", b"new")
+    cluster.nodes[paused].resume()
+    sessions = [device.session for device in old]
+    outcomes = [send(device, "t", b"" if qos else b"old", qos) for qos, device in enumerate(old)]
+    outcomes += [send(neighbour, "n", payload, qos) for qos, payload in enumerate((b"a", b"b"))]
+    with pytest.raises(MqttError):
+        await cluster.on(paused, sessions[0].unsubscribe([b"kept"]))
+    await asyncio.wait(outcomes)
+    assert await values(cluster) == [b"new"] * 3 + [b"a", b"b"]
+    assert [session.is_cut_off for session in (*sessions[:2], neighbour.session)] == [True, True, False]
+    assert (neighbour.error, outcomes[-1].result(), list(cluster.session("device-0").subscriptions)) == (
+        None, None, [b"kept"],
+    )  # fmt: skip
+
+
+@scenario(partitions=1)
+async def test_a_long_pause_ends_only_connections_with_a_will_and_nothing_to_lose(cluster):
+    await cluster.connect("first")
+    paused = cluster.log_leader_of("t")
+    other = (paused + 1) % 3
+    sensor = await cluster.connect("sensor", paused, will=WILL, **CLEAN)
+    reader = await cluster.connect("reader", paused, will=WILL, **CLEAN)
+    await reader.subscribe("t")
+    publisher = await cluster.connect("publisher", other)
+    cluster.nodes[paused].pause()
+    await publisher.publish("t", b"queued")
+    await cluster.world.sleep_ms(shard.SILENT_OWNER_MS + 5_000)
+    cluster.nodes[paused].resume()
+    await asyncio.wait([send(sensor, "status", b"online"), send(reader, "r", b"once")])
+    assert (await reader.wait_for(1), reader.error) == ([b"queued"], None)
+    assert await values(cluster) == [b"queued", b"offline", b"once"]
+
+
+@scenario(partitions=1)
+async def test_a_session_ends_with_the_process_of_its_broker_or_after_the_grace_period(cluster):
+    cluster.monkeypatch.setattr(shard, "OWNER_GRACE_MS", 10_000)
+    victim = await bystander_of(cluster, "device")
+    for fail, wait_ms in ((cluster.nodes[victim].pause, 13_000), (cluster.nodes[victim].crash, 6_000)):
+        await (await cluster.connect("device", victim, will=WILL, **CLEAN)).subscribe("t")
+        fail()
+        await cluster.wait(lambda: cluster.session("device") is None, timeout_ms=wait_ms)
+        if cluster.nodes[victim].is_paused:
+            cluster.nodes[victim].resume()
+            await cluster.world.sleep_ms(2_000)
+    await cluster.world.sleep_ms(200)
+    assert await values(cluster) == [b"offline"] * 2
+
+
+@scenario(partitions=1)
+async def test_a_deleted_session_cannot_publish_from_a_paused_broker(cluster):
+    paused = await bystander_of(cluster, "device")
+    device, leader = await cluster.connect("device", paused, will=WILL), cluster.coordinator_of("device")
+    cluster.nodes[paused].pause()
+    admin = MqttAdministration(cluster.component(leader).host)
+    assert await cluster.on(leader, admin.delete("device"))
+    cluster.nodes[paused].resume()
+    await send(device, "status", b"online")
+    assert await values(cluster) == [b"offline"]
+
+
+@scenario(partitions=1)
+async def test_a_message_that_has_timed_out_does_not_follow_the_will(cluster):
+    cluster.monkeypatch.setattr(outbox, "PUBLISH_TIMEOUT_MS", 0)
+    broker_id = await bystander_of(cluster, "device")
+    device, late = await cluster.connect("device", broker_id, will=WILL), []
+    carrier = cluster.component(broker_id).requests.publisher._carrier
+    deliver = carrier.send
+
+    def delay(broker, parcels, results):
+        late.append((broker, parcels))
+        asyncio.get_running_loop().call_soon(results, [outbox.RequestTimedOut()])
+
+    cluster.monkeypatch.setattr(carrier, "send", delay)
+    assert await device.publish("status", b"online")
+    await device.close(publishes_will=True)
+    await cluster.world.sleep_ms(200)
+    cluster.call(broker_id, deliver, *late[0], lambda _: None)
+    await cluster.world.sleep_ms(200)
+    assert await values(cluster) == [b"offline"]
+
+
+@scenario(partitions=1)
+async def test_a_batch_in_doubt_is_stored_once_when_its_epoch_is_fenced_for_another_connection(cluster):
+    device, lost = await cluster.connect("device"), await cluster.connect("lost")
+    carrier, unanswered = cluster.component(0).requests.publisher._carrier, []
+    deliver = carrier.send
+    cluster.monkeypatch.setattr(
+        carrier, "send", lambda broker, parcels, results: deliver(broker, parcels, lambda _: unanswered.append(results))
+    )
+    outcome = send(device, "t", b"once")
+    await cluster.wait(lambda: unanswered)
+    cluster.monkeypatch.undo()
+    lost.call(lambda: lost.session.close(publishes_will=False, is_settled=False))
+    await cluster.wait(lambda: cluster.session("lost").record.owner is None)
+    cluster.call(0, unanswered[0], [outbox.RequestTimedOut()])
+    assert (await outcome, await values(cluster), device.error) == (None, [b"once"], None)
+
+
+@scenario()
+async def test_a_new_connection_waits_for_the_qos_2_messages_of_the_old_one_in_every_partition(cluster):
+    old, forward = await cluster.connect("device", will=WILL), LineForwarder._forward
+    route = cluster.component(0).host.access.topics.route
+    topic = next(name for name in "abcdef" if route(name.encode()).target != route(b"status").target)
+
+    async def forward_slowly(forwarder, line):
+        if line.staged[0].record.packet_id:
+            await asyncio.sleep(2)
+        await forward(forwarder, line)
+
+    cluster.monkeypatch.setattr(LineForwarder, "_forward", forward_slowly)
+    send(old, topic, b"old", 2)
+    await (await cluster.connect("device", 1, clean=True)).publish(topic, b"new")
+    await cluster.world.sleep_ms(2_000)
+    assert await values(cluster, topic.encode()) == [b"old", b"new"]
+
+
+@scenario(partitions=1)
+async def test_a_listener_continues_after_idle_periods_and_after_its_last_epoch(cluster):
+    cluster.monkeypatch.setattr(publishing, "LAST_EPOCH", 0)
+    device = await cluster.connect("device")
+    assert not await device.publish("t", b"a")
+    await cluster.world.sleep_ms(8_000)
+    assert not await device.publish("t", b"b")
+    first = cluster.session("device").producer
+    lost = await cluster.connect("lost")
+    lost.call(lambda: lost.session.close(publishes_will=False, is_settled=False))
+    await cluster.world.sleep_ms(200)
+    assert not await device.publish("t", b"c")
+    assert await values(cluster) == [b"a", b"b", b"c"]
+    assert cluster.session("device").producer.producer_id != first.producer_id
+
+
+@scenario(partitions=1)
+async def test_no_producer_epoch_is_stored_until_the_feature_level_allows_it(cluster):
+    cluster.monkeypatch.setattr(publishing, "MQTT_FENCING_LEVEL", 1_000)
+    device = await cluster.connect("device")
+    assert not await device.publish("t", b"a")
+    await cluster.world.sleep_ms(2_000)
+    assert cluster.stored_kinds() & {records.SESSION, records.PRODUCER} == {records.SESSION}
+    cluster.monkeypatch.undo()
+    await cluster.declare("changes-the-metadata")
+    assert not await device.publish("t", b"b")
+    assert cluster.session("device").producer is not None
