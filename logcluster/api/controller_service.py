@@ -35,6 +35,7 @@ from logcluster.wire.external_addresses import external_from_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
 from logcluster.wire.records import snapshot_to_pb
 from logcluster.wire.remote_logs import remote_log_record_from_pb, remote_log_to_pb
+from logcluster.wire.replica_reports import reports_from_pb
 from logcluster.wire.status import error_detail
 
 Context = grpc.aio.ServicerContext[object, object]
@@ -69,8 +70,9 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
                 demands_proof_of_nodes=request.demands_proof_of_nodes,
             )
         )
+        registered = cast(RegisterBrokerResult, result)
         return pb.RegisterBrokerResponse(
-            broker_epoch=cast(RegisterBrokerResult, result).broker_epoch, gateway=request.gateway
+            broker_epoch=registered.broker_epoch, gateway=request.gateway, clean_restart=registered.is_clean_restart
         )
 
     async def AlterPartitions(  # noqa: N802
@@ -183,6 +185,8 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
             for item in request.failed_replicas
         ),
         torn_logs={(TopicId(item.topic_id), item.partition): item.end_offset for item in request.torn_logs},
+        has_unverified_logs=request.has_unverified_logs if request.HasField("has_unverified_logs") else None,
+        replica_reports=reports_from_pb(request.replica_reports),
         feature_level_max=request.feature_level_max or FEATURE_LEVEL_MIN,
         disk_full=request.disk_full,
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},

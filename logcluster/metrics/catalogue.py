@@ -207,6 +207,7 @@ LOGS: Final = (
     _gauge("logcluster_log_size_bytes", "Total size of the logs on the broker."),
     _gauge("logcluster_log_segments", "Log segments on the broker."),
     _gauge("logcluster_log_replicas_failed", "Replicas on the broker whose log is damaged."),
+    _gauge("logcluster_log_replicas_refusing", "Replicas on the broker whose leader lacks committed records."),
     _counter("logcluster_log_appended_bytes_total", "Bytes appended to logs.", "role"),
     _counter("logcluster_log_appended_records_total", "Records appended to logs.", "role"),
     _histogram("logcluster_log_flush_duration_seconds", "Duration of a disk flush, which may cover several logs."),

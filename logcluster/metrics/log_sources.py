@@ -127,6 +127,7 @@ class LogSource:
         sink.put("logcluster_log_size_bytes", sums.size_bytes)
         sink.put("logcluster_log_segments", sums.segments)
         sink.put("logcluster_log_replicas_failed", len(self._replicas.failed_replicas))
+        sink.put("logcluster_log_replicas_refusing", self._replicas.reporter.refusing_count())
         sink.put("logcluster_log_flushes_waiting", self._replicas.flusher.dirty_count)
         sink.put_histogram("logcluster_log_flush_duration_seconds", self.flushes)
         sink.put("logcluster_producers", sums.producers)

@@ -70,6 +70,7 @@ PROBES: Final[Mapping[str, str]] = {
     "raft.snapshot.installed": "a follower replaced its log and state with a snapshot",
     "raft.snapshot.already_in_log": "a snapshot arrived whose last entry was in the log already",
     "raft.leader.inherited_uncommitted": "a new leader found uncommitted entries of earlier terms in its log",
+    "raft.leader.voter_lost_entries": "a voter returned with fewer entries than it had acknowledged",
     "raft.leader.backed_up_after_conflict": "a leader backtracked to find where a follower's log matches",
     "raft.leader.deposed": "a leader learned of a later term and became a follower",
     "raft.leader.resigned_without_majority": "a leader lost contact with the majority and resigned",
@@ -174,7 +175,9 @@ PROBES: Final[Mapping[str, str]] = {
     "controller.election.in_sync_replica": "another in-sync replica was elected leader",
     "controller.election.in_sync_replicas_inactive": "there are in-sync replicas, and none of them is active",
     "controller.election.eligible_replica": "the ISR was empty, and an eligible leader replica was elected",
-    "controller.election.torn_log_waits": "an election waited because the active eligible replicas may be torn",
+    "controller.election.torn_log_waits": "an election waited because the active eligible replicas are unverified",
+    "controller.election.logs_compared": "a leader was elected by comparing the reported logs",
+    "controller.election.leader_disputed": "a leader was deposed because it lacks a follower's committed records",
     "controller.election.last_known_leader": (
         "no replica was in sync or eligible, and the last known leader was elected"
     ),
@@ -271,6 +274,7 @@ PROBES: Final[Mapping[str, str]] = {
     "replication.isr.settled_by_metadata": "the metadata reported a newer ISR while a proposal was pending",
     "replication.follower.truncated_by_diverging_epoch": "a follower truncated records that its leader does not have",
     "replication.follower.truncated_beyond_leader_end": "a follower truncated a log that was longer than its leader's",
+    "replication.follower.truncation_refused": "a follower refused to discard committed records",
     "replication.follower.truncated_below_high_watermark": "a follower truncated committed records",
     "replication.follower.restarted_at_leader_start": "a follower restarted its log at the leader's log start",
     "replication.follower.diverged_below_log_start": "a follower with no records in common with its leader restarted",

@@ -143,6 +143,8 @@ class BrokerCore:
             is_disk_full=lambda: self.logs.space.room >= DiskSpaceLevel.FULL,
         )
         lifecycle.torn_logs = self.logs.torn.end_offsets
+        lifecycle.has_unverified_logs = lambda: bool(self.logs.unverified)
+        self.client.on_clean_restart = self.logs.unverified.confirm_clean_stop
         return lifecycle
 
     def _build_replicas(self, environment: Environment, channels: ChannelPool) -> ReplicaManager:
@@ -159,5 +161,6 @@ class BrokerCore:
             on_failed_replicas=self.lifecycle.heartbeat_soon,
         )
         replicas.delete_only_while(lambda: not self.lifecycle.may_be_fenced() and is_time_known(environment.clock))
+        self.lifecycle.replica_reports = replicas.reporter.take
         replicas.compactor.processor = environment.processor
         return replicas

@@ -207,6 +207,7 @@ def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
         election_timeout_ms_min=timeout_ms,
         election_timeout_ms_max=2 * timeout_ms,
         stickiness_ms=min(timeout_ms, max(200, 2 * heartbeat_ms)),
+        restart_wait_ms=5 * timeout_ms,
         check_quorum_ms=timeout_ms * 3 // 2,
         trailing_entries=config.quorum.trailing_entries,
     )

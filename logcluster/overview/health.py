@@ -113,6 +113,10 @@ def broker_resources(broker: BrokerRow, *, is_known_full: bool) -> list[Check]:
         found = f"the log of {count(broker.replicas_failed, 'replica')} is damaged"
         step = f"`logcluster broker describe {broker.broker_id}` lists the replicas; the broker's log has the cause"
         checks.append(failed("broker-logs", subject, found, step))
+    if broker.replicas_refusing:
+        found = f"has committed records that the leader lacks, in {count(broker.replicas_refusing, 'partition')}"
+        step = "find `truncation_refused` in the broker's log, and see the runbook LogClusterReplicaRefusesLeader"
+        checks.append(failed("broker-logs", subject, found, step))
     free, size = broker.disk_free_bytes, broker.disk_size_bytes
     step = "delete topics, reduce retention.ms, or enlarge the disk"
     if is_known_full and broker.state == "active":

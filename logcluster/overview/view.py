@@ -53,6 +53,7 @@ class BrokerRow:
     log_directory_failed: bool | None = None
     log_directory_full: bool | None = None
     replicas_failed: int | None = None
+    replicas_refusing: int | None = None
     size_bytes: int | None = None
     """The total size of its replicas."""
     is_decommissioning: bool = False
@@ -349,6 +350,7 @@ def broker_row(
         log_directory_failed=None if failed is None else failed > 0,
         log_directory_full=None if full is None else full > 0,
         replicas_failed=_whole(now.total(names.REPLICAS_FAILED)),
+        replicas_refusing=_whole(now.total(names.REPLICAS_REFUSING)),
         size_bytes=after.size_bytes,
         is_decommissioning=after.facts.is_decommissioning,
         is_gateway=after.facts.is_gateway,

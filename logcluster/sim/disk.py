@@ -14,6 +14,7 @@ import errno
 import os
 import random
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass, field
 from itertools import pairwise
 
@@ -391,6 +392,13 @@ class SimulatedDisk:
             self._boots += 1
             self._root.lose_power(rng, self.tear_probability)
 
+    def snapshot(self) -> SimulatedDisk:
+        """Return another disk with the files that a reader of this one sees now, as a copy of all of them has."""
+        other = SimulatedDisk(capacity_bytes=self.capacity_bytes)
+        other.now_ms, other._root = self.now_ms, deepcopy(self._root)
+        _sync_tree(other._root)
+        return other
+
     def fail_next(self, operation: str, error_number: int, *, path_contains: str = "", count: int = 1) -> None:
         """Let the next `count` operations of this name, on paths that contain the text, raise the error.
 
@@ -480,6 +488,13 @@ class SimulatedDisk:
     def _parent(self, path: str) -> tuple[_DirectoryNode, str]:
         *directories, name = _parts(path)
         return self._directory("/".join(directories)), name
+
+
+def _sync_tree(node: _Node) -> None:
+    node.sync()
+    if isinstance(node, _DirectoryNode):
+        for child in node.volatile.values():
+            _sync_tree(child)
 
 
 def _parts(path: str) -> list[str]:

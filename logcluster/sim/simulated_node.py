@@ -6,8 +6,9 @@ the node is marked to stay down.
 
 from __future__ import annotations
 
+from copy import deepcopy
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -36,6 +37,13 @@ SQS_PORT: Final = 7076
 STOP_TIMEOUT_MS: Final = 30_000
 
 State = Literal["down", "starting", "running", "stopping"]
+
+
+class DiskCopy(NamedTuple):
+    """The files and stores of a machine at an earlier time."""
+
+    disk: SimulatedDisk
+    stores: dict[str, MemoryKeyValueStore]
 
 
 class SimulatedNode:
@@ -185,6 +193,24 @@ class SimulatedNode:
         self.stores.clear()
         if self._world.on_disk_lost is not None:
             self._world.on_disk_lost(self.node_id)
+
+    def copy_disk(self) -> DiskCopy:
+        """Take a snapshot of the machine's disk, whether the node runs or not."""
+        return DiskCopy(self.disk.snapshot(), deepcopy(self.stores))
+
+    def restore_disk(self, copy: DiskCopy, *, with_quorum: bool = False) -> None:
+        """Put an old copy in place of the disk; only while the node is down, and once for each copy.
+
+        Args:
+            with_quorum: also the voter's store. Raft's guarantees then depend on which voters return together.
+        """
+        if self.state != "down":
+            raise ValueError(f"{self.name} is {self.state}; only the disk of a node that is down can be replaced")
+        self._world.timeline.note("old_copy", node=self.name)
+        copy.disk.incarnation, copy.disk.capacity_bytes = self.disk.incarnation + 1, self.disk.capacity_bytes
+        for store in copy.stores.values():
+            store.crash()
+        self.disk, self.stores = copy.disk, copy.stores if with_quorum else {**copy.stores, "quorum": self.store}
 
     # -- inside ---------------------------------------------------------------------------------------------------
 

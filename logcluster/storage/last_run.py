@@ -6,7 +6,7 @@ clean shutdown.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass
 
 from logcluster.model.errors import CorruptLog, StorageFailure
@@ -36,12 +36,14 @@ class LastRun:
 
     Args:
         broker_epoch: the epoch in which it shut down cleanly, or None if it did not.
+        was_verified: it shut down cleanly, and without `UnverifiedLogs`.
         checkpoints: by the name of a log's directory; None if the file is damaged.
         boot_id: the machine's current boot ID; empty if unknown.
         last_boot_id: the boot ID during the previous run; None if unknown.
     """
 
     broker_epoch: int | None
+    was_verified: bool
     checkpoints: dict[str, PartitionCheckpoint] | None
     boot_id: str
     last_boot_id: str | None
@@ -53,7 +55,8 @@ class LastRun:
         Raises:
             OSError: the disk failed.
         """
-        broker_epoch = _take_clean_marker(filesystem, directory)
+        marker = _take_clean_marker(filesystem, directory)
+        broker_epoch = epoch if isinstance(epoch := marker.get("broker_epoch"), int) else None
         boot_id = filesystem.boot_id()
         last_boot_id = _read_boot_id(filesystem, directory)
         checkpoints: dict[str, PartitionCheckpoint] | None
@@ -66,7 +69,13 @@ class LastRun:
             if checkpoints is None:
                 checkpoints = {}
                 write_partition_checkpoints(filesystem, directory, checkpoints)
-        return cls(broker_epoch=broker_epoch, checkpoints=checkpoints, boot_id=boot_id, last_boot_id=last_boot_id)
+        return cls(
+            broker_epoch=broker_epoch,
+            was_verified=broker_epoch is not None and not marker.get("unverified"),
+            checkpoints=checkpoints,
+            boot_id=boot_id,
+            last_boot_id=last_boot_id,
+        )
 
     @property
     def may_have_lost_unsynced(self) -> bool:
@@ -103,6 +112,11 @@ class TornMarks:
         if is_marked_torn(self._filesystem, log.directory):
             self._logs[log.topic_id_partition] = log
 
+    @property
+    def keys(self) -> Set[TopicIdPartition]:
+        """The marked logs."""
+        return self._logs.keys()
+
     def end_offsets(self) -> dict[TopicIdPartition, int]:
         """The current end offset of each marked log."""
         return {key: log.log_end_offset for key, log in self._logs.items()}
@@ -125,6 +139,46 @@ class TornMarks:
                 raise self._fail(storage_failure(error, log.directory)) from error
 
 
+class UnverifiedLogs:
+    """The replicas that may hold less than they have acknowledged, until they are in sync again (ADR 66).
+
+    An old copy of a disk looks like the disk itself, so these are all replicas, including those without files, unless
+    the controller confirms that the clean-shutdown marker is the latest one.
+    """
+
+    def __init__(self, torn: TornMarks, *, was_verified: bool) -> None:
+        self._torn = torn
+        self._was_verified = was_verified
+        self._keys: set[TopicIdPartition] | None = None
+        """None until the metadata has named the replicas."""
+
+    def confirm_clean_stop(self) -> None:
+        """The controller knows of no run after the one that left the marker."""
+        if self._was_verified and self._keys is None:
+            self._keys = set()
+
+    def begin(self, replicas: Iterable[TopicIdPartition]) -> None:
+        """Name the replicas that the broker had when it registered."""
+        if self._keys is None:
+            self._keys = set(replicas)
+
+    def clear(self, key: TopicIdPartition) -> None:
+        """Record that a replica is in sync, or deleted.
+
+        Raises:
+            StorageFailure: the disk failed; the directory has stopped.
+        """
+        if self._keys:
+            self._keys.discard(key)
+        self._torn.clear(key)
+
+    def __contains__(self, key: object) -> bool:
+        return self._keys is None or key in self._keys or key in self._torn.keys
+
+    def __bool__(self) -> bool:
+        return self._keys is None or bool(self._keys or self._torn.keys)
+
+
 def note_boot(filesystem: Filesystem, directory: str, boot_id: str) -> None:
     """Every log is open, and what was found is durable: from here on this boot counts.
 
@@ -135,19 +189,18 @@ def note_boot(filesystem: Filesystem, directory: str, boot_id: str) -> None:
     write_checked(filesystem, directory, BOOT_FILE, {"boot_id": boot_id})
 
 
-def _take_clean_marker(filesystem: Filesystem, directory: str) -> int | None:
+def _take_clean_marker(filesystem: Filesystem, directory: str) -> Mapping[str, object]:
     try:
         content = read_checked(filesystem, directory, CLEAN_SHUTDOWN_FILE)
     except CorruptLog:
         content = {}
     if content is None:
-        return None
+        return {}
     failpoint("storage.log_manager.open.before_remove_clean_marker")
     filesystem.remove(join(directory, CLEAN_SHUTDOWN_FILE))
     failpoint("storage.log_manager.open.after_remove_clean_marker")
     filesystem.sync_dir(directory)
-    epoch = content.get("broker_epoch")
-    return epoch if isinstance(epoch, int) else None
+    return content
 
 
 def _read_boot_id(filesystem: Filesystem, directory: str) -> str | None:

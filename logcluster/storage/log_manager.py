@@ -42,7 +42,7 @@ from logcluster.storage.checkpoints import (
 )
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
-from logcluster.storage.last_run import LastRun, TornMarks, note_boot
+from logcluster.storage.last_run import LastRun, TornMarks, UnverifiedLogs, note_boot
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_directory import identify_directory, lock_directory, make_log_directory
@@ -105,6 +105,7 @@ class LogManager:
         self._on_quarantine = on_quarantine
         self._logs: dict[TopicIdPartition, PartitionLog] = {}
         self.torn = TornMarks(filesystem, self.fail)
+        self.unverified = UnverifiedLogs(self.torn, was_verified=False)
         self._stored: dict[str, PartitionCheckpoint] = {}
         self._checkpoint_version = 0
         self._trash: list[str] = []
@@ -175,6 +176,7 @@ class LogManager:
     def _start(self, progress: Callable[[int, int], None] | None, map_work: MapWork) -> None:
         last = LastRun.take(self._filesystem, self.directory)
         self.previous_broker_epoch = last.broker_epoch
+        self.unverified = UnverifiedLogs(self.torn, was_verified=last.was_verified)
         self._stored = last.checkpoints or {}
         names = self._list_logs()
         if names and last.broker_epoch is not None:
@@ -366,6 +368,8 @@ class LogManager:
         quarantined = self.quarantined.pop(key, None)
         self._end_offsets.pop(key, None)
         self.torn.forget(key)
+        if mark == DELETED_MARK:
+            self.unverified.clear(key)
         if log is None and quarantined is None:
             return False
         if log is not None:
@@ -578,7 +582,8 @@ class LogManager:
                 checkpoints = self._final_checkpoints()
                 write_partition_checkpoints(self._filesystem, self.directory, checkpoints)
                 failpoint("storage.log_manager.close.before_clean_marker")
-                write_checked(self._filesystem, self.directory, CLEAN_SHUTDOWN_FILE, {"broker_epoch": broker_epoch})
+                marker = {"broker_epoch": broker_epoch, "unverified": bool(self.unverified)}
+                write_checked(self._filesystem, self.directory, CLEAN_SHUTDOWN_FILE, marker)
                 failpoint("storage.log_manager.close.after_clean_marker")
         except StorageFailure as error:
             self.fail(error)

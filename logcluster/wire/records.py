@@ -303,6 +303,7 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     recovering=record.recovering,
                     last_known_leaders=record.last_known_leaders,
                     move=move_to_pb(record.move),
+                    unclean_epoch=record.unclean_epoch,
                 )
             )
         case NodeSettingRecord(node_id=node_id, key=key, value=value):
@@ -392,6 +393,7 @@ def _partition_from_pb(message: pb.PartitionRecord) -> PartitionRecord:
         partition_epoch=message.partition_epoch,
         recovering=message.recovering,
         move=move_from_pb(message),
+        unclean_epoch=message.unclean_epoch,
     )
 
 

@@ -71,6 +71,8 @@ class ControllerClient:
     ) -> None:
         self.broker_epoch: int | None = None
         """Set by the lifecycle once registered."""
+        self.on_clean_restart: Callable[[], None] = lambda: None
+        """Called when a registration confirms that the broker's clean-shutdown marker is the latest one."""
         self._cluster_id = cluster_id
         self._configured = dict(voters)
         self._voters = dict(voters)
@@ -299,6 +301,8 @@ class ControllerClient:
                 "node.gateway is set, but the active controller runs a version without gateways",
                 hint=f"run `logcluster broker unregister {request.broker_id}`, and upgrade the other nodes first",
             )
+        if response.clean_restart:
+            self.on_clean_restart()
         return response.broker_epoch
 
 

@@ -34,6 +34,7 @@ from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.probes import probe
+from logcluster.model.replica_reports import ReplicaReport
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
@@ -41,6 +42,7 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.ticks import next_tick
 from logcluster.wire.external_addresses import external_to_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
+from logcluster.wire.replica_reports import reports_to_pb
 from logcluster.wire.status import error_from_rpc
 
 log = get_logger("lifecycle")
@@ -117,6 +119,10 @@ class BrokerLifecycle:
         """Returns the storage used by the scheduled and prepared records that this broker coordinates."""
         self.torn_logs: Callable[[], Mapping[TopicIdPartition, int]] = dict
         """Returns the end offsets of the torn logs. It must be set before the first heartbeat."""
+        self.has_unverified_logs: Callable[[], bool] = bool
+        """Whether some replica has not been in sync since an unclean start. It must be set like `torn_logs`."""
+        self.replica_reports: Callable[[bool], Mapping[TopicIdPartition, ReplicaReport]] = lambda is_first: {}
+        """Returns the reports for the next heartbeat, given whether it is the first of its session."""
         self.on_exhausted: Callable[[Iterable[str], Iterable[str]], None] = lambda exhausted, reserved: None
         """Called for every response with the topic prefixes that have no room; see `StorageUses`."""
         self.on_registered: Callable[[], Awaitable[None]] | None = None
@@ -396,6 +402,7 @@ class BrokerLifecycle:
 
     async def _heartbeats(self) -> AsyncIterator[controller_pb2.BrokerSessionRequest]:
         """One heartbeat now, then at every interval, or sooner when there is something to say."""
+        first_sequence = self._sequence + 1
         while self.broker_epoch is not None:
             self._heartbeat_now.clear()
             self._sequence += 1
@@ -420,6 +427,8 @@ class BrokerLifecycle:
                     controller_pb2.TornLog(topic_id=key.topic_id, partition=key.partition, end_offset=end_offset)
                     for key, end_offset in self.torn_logs().items()
                 ],
+                has_unverified_logs=self.has_unverified_logs(),
+                replica_reports=reports_to_pb(self.replica_reports(self._sequence == first_sequence)),
                 feature_level_max=self._identity.feature_level_max,
                 disk_full=self._is_disk_full(),
                 storage_use=_storage_use(self.storage_use()),

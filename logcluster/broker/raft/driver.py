@@ -34,6 +34,7 @@ from logcluster.core.raft.effects import (
     ApplySnapshot,
     BootstrapChanged,
     Effect,
+    EntriesLost,
     LeadershipChanged,
     Persist,
     Refused,
@@ -440,7 +441,7 @@ class RaftDriver:
                 self._writer.send_after_write(effect)
             case Apply() | ApplySnapshot() | LeadershipChanged():
                 self._dispatcher.dispatch(effect)
-            case BootstrapChanged() | StrangerNoticed():
+            case BootstrapChanged() | StrangerNoticed() | EntriesLost():
                 log_bootstrap_event(effect, self._config.node_id)
             case Accepted(causality_id=causality_id, index=index):
                 self._accepted(causality_id, index)

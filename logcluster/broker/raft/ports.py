@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol, assert_never
 
 from logcluster.core.raft.bootstrap_check import BootstrapReport, Obstacle
-from logcluster.core.raft.effects import BootstrapChanged, RefusalReason, Refused, StrangerNoticed
+from logcluster.core.raft.effects import BootstrapChanged, EntriesLost, RefusalReason, Refused, StrangerNoticed
 from logcluster.core.raft.messages import (
     AppendRequest,
     AppendResponse,
@@ -260,8 +260,11 @@ def stranger_warning(node_id: int) -> str:
     )
 
 
-def log_bootstrap_event(effect: BootstrapChanged | StrangerNoticed, node_id: int) -> None:
-    """Log what an operator should know of a cluster that cannot begin, or of a voter that would begin anew."""
+def log_bootstrap_event(effect: BootstrapChanged | StrangerNoticed | EntriesLost, node_id: int) -> None:
+    """Log what an operator should know of a cluster that cannot begin, or of a voter that has lost its history."""
+    if isinstance(effect, EntriesLost):
+        log.warning("voter_lost_entries", voter_id=effect.node_id, acknowledged_index=effect.match_index)
+        return
     if isinstance(effect, StrangerNoticed):
         log.warning("voter_without_history", voter_id=effect.node_id, reason=stranger_warning(effect.node_id))
         return

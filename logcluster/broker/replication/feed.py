@@ -334,7 +334,14 @@ class ReplicaFeed:
         if diverging is not None:
             probe("replication.feed.diverging_epoch_found")
             point = pb.DivergingEpoch(leader_epoch=diverging.leader_epoch, end_offset=diverging.end_offset)
-            self._respond(pb.PartitionData(handle=handle, diverging_epoch=point))
+            self._respond(
+                pb.PartitionData(
+                    handle=handle,
+                    diverging_epoch=point,
+                    high_watermark=partition.high_watermark,
+                    log_end_offset=log.log_end_offset,
+                )
+            )
             return
         is_empty = not request.HasField("last_epoch")
         start_offset = copy_start(

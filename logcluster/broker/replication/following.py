@@ -15,7 +15,7 @@ from logcluster.broker.replication.replicated_batches import check_replicated
 from logcluster.broker.replication.role import Role
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.copies import CopyThrottles
-from logcluster.core.replication.follower import FollowerState
+from logcluster.core.replication.follower import FollowerState, Refuse
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LogClusterError
 from logcluster.model.probes import probe
@@ -32,7 +32,7 @@ class Following(Role[int]):
     Starting it truncates nothing: only the leader's history decides that, never the high watermark.
     """
 
-    __slots__ = ("_copy_throttle", "_stream", "replica", "report_timer", "state")
+    __slots__ = ("_copy_throttle", "_stream", "refusal", "replica", "report_timer", "state")
 
     def __init__(self, replica: Replica, registration: PartitionRegistration, stream: LeaderStream) -> None:
         assert registration.leader_id is not None
@@ -40,6 +40,8 @@ class Following(Role[int]):
         self.replica = replica
         self._stream = stream
         self._copy_throttle: int | None = None
+        self.refusal: Refuse | None = None
+        """Set while the leader lacks records that this replica knows to be committed."""
         self.report_timer: asyncio.TimerHandle | None = None
         """Set while the throttle of a move delays this replica's reports."""
         self.state = FollowerState(

@@ -187,8 +187,12 @@ class HostedPartitions:
         return partition
 
     def note_in_sync(self, key: TopicIdPartition) -> None:
-        """The replica is in the ISR, so its log no longer counts as torn."""
-        self._log_manager.torn.clear(key)
+        """The replica is in the ISR, so it has all committed records."""
+        self._log_manager.unverified.clear(key)
+
+    def note_returned(self, registrations: Iterable[PartitionRegistration]) -> None:
+        """These are the partitions with a replica here at the first registration of this process."""
+        self._log_manager.unverified.begin(TopicIdPartition(one.topic_id, one.partition) for one in registrations)
 
     def update_remote_log(self, key: TopicIdPartition) -> None:
         """Give a partition the state of its records in the object store, if it is hosted and has to do with one."""

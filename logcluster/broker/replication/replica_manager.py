@@ -25,6 +25,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.removals import ReplicaRemovals
 from logcluster.broker.replication.replica import Replica
+from logcluster.broker.replication.reporter import ReplicaReporter
 from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.broker.replication.role_events import log_directory_failed, log_disk_room
 from logcluster.broker.replication.streams import LeaderStreams
@@ -142,6 +143,8 @@ class ReplicaManager:
         )
         self.holds = self._upkeep.holds
         self._roles = self._new_role_changes(on_taken=on_failed_replicas)
+        self.reporter = ReplicaReporter(self.hosted.by_id, log_manager.unverified, on_news=on_failed_replicas)
+        self._roles.on_leaderless = self.reporter.add
         self._rechecks = Rechecks(
             self._damaged,
             log_manager=log_manager,
@@ -277,6 +280,10 @@ class ReplicaManager:
     def note_trimmed(self, key: TopicIdPartition) -> None:
         """See `ReplicaUpkeep.note_trimmed`."""
         self._upkeep.note_trimmed(key)
+
+    def note_refusal(self, key: TopicIdPartition) -> None:
+        """A replica refuses to follow its leader."""
+        self.reporter.add(key)
 
     def delete_records(self, topic: str, index: int, before_offset: int | None) -> int:
         """Hide everything below `before_offset` (None: the high watermark); returns the new log start offset.

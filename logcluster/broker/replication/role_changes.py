@@ -58,6 +58,7 @@ class RoleChanges:
 
     Attributes:
         taken: the newest metadata whose roles have all been applied.
+        on_leaderless: called when a hosted partition has no leader.
     """
 
     def __init__(
@@ -75,6 +76,7 @@ class RoleChanges:
         on_taken: Callable[[], None] = lambda: None,
     ) -> None:
         self.taken: MetadataImage = EMPTY
+        self.on_leaderless: Callable[[TopicIdPartition], None] = lambda _: None
         self._on_taken = on_taken
         self._due = DueRoles(broker_id=broker_id)
         self._later: dict[Hashable, Iterator[int]] = {}
@@ -112,6 +114,7 @@ class RoleChanges:
                 return
             self._is_live = True
             delta = image.delta_since(EMPTY)
+            self._hosted.note_returned(one for one in delta.changed_partitions if self._broker_id in one.replicas)
             self._later["slept through"] = self._hosted.delete_removed_topics()
         if self._has_stopped:
             self.taken = image
@@ -263,6 +266,7 @@ class RoleChanges:
         elif registration.leader_id is None:
             partition.stand_by(None, registration.leader_epoch)
             self._events.without_leader(partition.replica, registration.leader_epoch)
+            self.on_leaderless(partition.topic_id_partition)
         else:
             before = partition.role
             throttle = copy_throttle(registration, self._broker_id)

@@ -27,8 +27,10 @@ import grpc
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
+from logcluster.broker.replication.truncation_guard import guarded, note_refusal
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
-from logcluster.core.replication.follower import AskAgain, FollowerDecision, Restart, Truncate
+from logcluster.core.replication.follower import AskAgain, FollowerDecision, Refuse, Restart, Truncate
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import DiskFull, LogClusterError, OffsetOutOfRange
@@ -59,7 +61,7 @@ CREDIT_BYTES: Final = 16 * MIB
 RECONNECT_MS_MAX: Final = 500
 RESUBSCRIBE_MS: Final = 50
 FULL_PAUSE_MS: Final = 1_000
-"""Before a partition whose batches found no room is subscribed again."""
+"""Before a partition whose batches found no room, or that refuses to truncate, is subscribed again."""
 PARTITIONS_PER_TURN: Final = 100
 """Of a message of the leader, and of subscriptions in one to it."""
 NEW_LOGS_PER_MESSAGE: Final = 4
@@ -100,9 +102,14 @@ class StreamIdentity(Protocol):
     @property
     def received_copies(self) -> CopyThrottles: ...
 
+    @property
+    def image(self) -> MetadataImage: ...
+
     def known_broker_epoch(self, broker_id: int) -> int | None: ...
 
     def note_trimmed(self, key: TopicIdPartition) -> None: ...
+
+    def note_refusal(self, key: TopicIdPartition) -> None: ...
 
 
 class _Subscription:
@@ -535,7 +542,7 @@ class ReplicaStream:
                     leader_epoch=following.leader_epoch,
                     error=error.message,
                 )
-        self._perform(following, decision, data.producers)
+        self._perform(following, guarded(following, decision, data, self._identity.image), data.producers)
 
     def _perform(self, following: Following, decision: FollowerDecision, producers: bytes = b"") -> None:
         try:
@@ -555,6 +562,11 @@ class ReplicaStream:
                     )
                     failpoint("replication.follower.before_restart")
                     following.restart_at(decision.offset, producers)
+                case Refuse():
+                    if note_refusal(following, decision):
+                        self._identity.note_refusal(following.replica.topic_id_partition)
+                    self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+                    return
                 case AskAgain():
                     self._subscribe_later(following)
                     return
@@ -565,6 +577,7 @@ class ReplicaStream:
             log.error("truncation_failed", partition=str(following.replica.topic_partition), error=error.message)
             return
         failpoint("replication.follower.after_cut")
+        following.refusal = None
         self._to_subscribe[following] = None
 
     def _log_truncation(self, following: Following, decision: Truncate) -> None:

@@ -21,6 +21,7 @@ from dataclasses import replace
 
 from logcluster.core.controller.alter_partitions import check_broker_epoch
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkChanges
+from logcluster.core.controller.log_reports import reports_in
 from logcluster.core.controller.partitions import CopyState, change_partition, without
 from logcluster.core.controller.requests import (
     BulkChangePurpose,
@@ -119,7 +120,9 @@ class Brokers:
             records.append(ClusterRecord(cluster_id=self._cluster_id))
         records.append(_registration(request, broker_epoch=index, fenced=True))
         self._sessions.start(request.broker_id, broker_epoch=index, now_ms=now_ms)
-        return Result(records=(*records, *left), response=RegisterBrokerResult(broker_epoch=index))
+        is_clean = before is not None and _copy_after_restart(request, before) is CopyState.CLEAN
+        response = RegisterBrokerResult(broker_epoch=index, is_clean_restart=is_clean)
+        return Result(records=(*records, *left), response=response)
 
     def _leave_before_return(self, request: RegisterBroker, before: BrokerRegistration) -> list[MetadataRecord]:
         """Take the next step of taking an earlier process's copies for what they are now.
@@ -177,9 +180,7 @@ class Brokers:
         )
         failed = {(item.topic_id, item.partition): item.leader_epoch for item in request.failed_replicas}
         has_recovered = self._sessions.note_damaged(broker.broker_id, failed)
-        may_elect = self._sessions.torn.note(
-            broker.broker_id, request.torn_logs, leaderless=self._state.leaderless, now_ms=now_ms
-        )
+        may_elect = self._sessions.logs.note(request, self._state.image, now_ms=now_ms)
         records: list[MetadataRecord] = []
         begun: BulkChangePurpose | None = None
         is_fenced = broker.is_fenced
@@ -212,6 +213,8 @@ class Brokers:
                 reason = f"broker {broker.broker_id} {'is repaired' if has_recovered else 'has reported its logs'}"
                 records = self._bulk_changes.fill_vacancies(broker.broker_id, is_activated=False, reason=reason)
             records += self._take_offline(broker.broker_id, failed)
+            if not records and (reports := reports_in(request, self._state.image)):
+                records = self._bulk_changes.act_on_reports(broker.broker_id, reports)
             if not records and self._sessions.note_full(broker.broker_id, is_full=request.disk_full):
                 begun = BulkChangePurpose.MAKE_ROOM
                 records = self._bulk_changes.lead_where_there_is_room(broker.broker_id)

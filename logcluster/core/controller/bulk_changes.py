@@ -15,7 +15,7 @@ because other requests may change it in between, and each step is safe on its ow
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import Final
 
@@ -39,6 +39,7 @@ from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
 from logcluster.model.probes import probe
+from logcluster.model.replica_reports import ReplicaReport
 
 CHANGES_PER_ENTRY_MAX: Final = 200
 """Partitions that one entry changes: about 7 ms of work on the active controller, less on others."""
@@ -211,7 +212,7 @@ class BulkChanges:
 
             def decide(partition: PartitionRegistration) -> PartitionChangeRecord | None:
                 key = (partition.topic_id, partition.partition)
-                return change(partition) if key in live.damaged or live.torn.concerns(key) else cached(partition)
+                return change(partition) if key in live.damaged or live.logs.concerns(key) else cached(partition)
 
             return decide
 
@@ -272,6 +273,30 @@ class BulkChanges:
 
         bulk_change = BulkChange(self._state.leaderless_keys(), begin_step)
         return self._begin(BulkChangePurpose.FILL_VACANCIES, broker_id, bulk_change)
+
+    def act_on_reports(
+        self, broker_id: int, reports: Sequence[tuple[PartitionRegistration, ReplicaReport]]
+    ) -> list[MetadataRecord]:
+        """Elect the leaders that reports allow, and depose those that lack what the reporting replica has committed.
+
+        A deposed leader stays eligible. It can append nothing more, so the comparison that follows is exact.
+        """
+        live = self.live()
+        records: list[MetadataRecord] = []
+        for partition, report in reports:
+            if len(records) == self._changes_max:
+                break  # The reports come again.
+            record = None
+            if partition.leader_id is None:
+                record = self._elect(partition, live, NO_WISH, f"broker {broker_id} has reported its logs")
+            elif report.refuses and broker_id in live.active and _can_take_over(partition, broker_id, report):
+                probe("controller.election.leader_disputed")
+                reason = f"broker {broker_id} has committed records that the leader lacks"
+                rules = self.rules(partition.topic_id)
+                record = change_partition(partition, in_sync=(), live=live, rules=rules, reason=reason)
+            if record is not None:
+                records.append(record)
+        return records
 
     def _fill_all_vacancies(self) -> list[MetadataRecord]:
         def begin_step() -> Change:
@@ -347,3 +372,10 @@ class BulkChanges:
         session = self._sessions.get(broker_id)
         copy = CopyState.UNCLEAN_STOP if session is not None and session.is_failed else CopyState.CLEAN
         return self.leave(broker_id, copy=copy, reason=f"broker {broker_id} is not active")
+
+
+def _can_take_over(partition: PartitionRegistration, broker_id: int, report: ReplicaReport) -> bool:
+    """Whether a replica has all that the leader has committed. Otherwise, both have records that the other lacks."""
+    if broker_id in partition.in_sync_replicas or broker_id in partition.eligible_leader_replicas:
+        return True
+    return report.holds_leader_log and (partition.move is None or broker_id in partition.move.original)

@@ -74,7 +74,7 @@ class ControllerConfig:
         cluster_id: the id for a new cluster; an existing cluster keeps its own.
         session_timeout_ms: a broker that sends no heartbeat for this long is fenced.
         disconnect_grace_ms: a broker whose connection broke is fenced after this long.
-        torn_log_wait_ms: how long a torn log waits for other eligible replicas (see `torn_logs`).
+        torn_log_wait_ms: how long an unverified log waits for other eligible replicas (see `log_reports`).
         voter_heartbeat_interval_ms: the interval at which the other voters respond.
         leader_rebalance_interval_ms: a preferred leader leads again at most this long after it is back in sync; None
             disables rebalancing.

@@ -14,7 +14,7 @@ from dataclasses import replace
 from itertools import chain, islice
 from typing import Final
 
-from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, Wish, change_partition
+from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, Wish, change_partition, unchanged
 from logcluster.core.controller.requests import ElectLeaders, ElectResult, RebalanceLeaders, Result
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
@@ -176,7 +176,16 @@ class Leaders:
 
     def _elect_unclean(self, partition: PartitionRegistration, live: LiveBrokers) -> PartitionChangeRecord:
         if partition.leader_id is not None:
-            raise ElectionNotNeeded(leader_id=partition.leader_id)
+            if not live.logs.is_disputed(partition):
+                raise ElectionNotNeeded(leader_id=partition.leader_id)
+            # The same leader in an unclean epoch: the replicas that refuse to follow it may then truncate.
+            return replace(
+                unchanged(partition, "unclean leader election requested"),
+                in_sync_replicas=(partition.leader_id,),
+                eligible_leader_replicas=(),
+                leader_epoch=partition.leader_epoch + 1,
+                recovering=True,
+            )
         record = self._change(partition, live, Wish(allow_unclean=True), "unclean leader election requested")
         if record is None or record.leader_id is None:
             raise LeaderNotAvailable("no replica of the partition is active")

@@ -14,7 +14,7 @@ again (KIP-966).
 Unclean stops: a replica whose process crashed may have lost records that it acknowledged from its page cache, so
 it leaves the ISR and the ELR. With `flush.mode=sync` it acknowledged only what was on disk and may hold the last
 copy, so it stays in the ELR, behind all members that stopped cleanly. A replica whose directory was replaced or
-has failed holds nothing and is removed from both. `torn_logs` chooses among the members of the ELR.
+has failed holds nothing and is removed from both. `log_reports` chooses among the members of the ELR.
 
 Damage: a replica that found its own log damaged leaves the ISR and the ELR, and is not elected until it has
 fetched everything again. If it was the last in-sync or eligible replica, it stays in the ELR. The partition then
@@ -37,8 +37,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import NamedTuple
 
+from logcluster.core.controller.log_reports import LogReports
 from logcluster.core.controller.sessions import BrokerSessions, DamagedReplicas
-from logcluster.core.controller.torn_logs import TornLogs
 from logcluster.core.metadata.records import Assignment, PartitionChangeRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -65,14 +65,14 @@ class LiveBrokers:
     Attributes:
         full: brokers whose disk is full; other brokers are preferred as leaders.
         damaged: replicas that cannot lead. Not needed if the leader stays in sync, because it then keeps leading.
-        torn: replicas that may lack committed records although they are eligible.
+        logs: what replicas hold, which may be less than their eligibility implies.
     """
 
     active: frozenset[int]
     draining: frozenset[int]
     damaged: DamagedReplicas = field(default_factory=dict)
     full: frozenset[int] = frozenset()
-    torn: TornLogs = field(default_factory=TornLogs)
+    logs: LogReports = field(default_factory=LogReports)
 
     @classmethod
     def of(
@@ -100,7 +100,7 @@ class LiveBrokers:
             draining.add(drained)
         if sessions is None:
             return cls(frozenset(active), frozenset(draining))
-        return cls(frozenset(active), frozenset(draining), sessions.damaged, frozenset(sessions.full), sessions.torn)
+        return cls(frozenset(active), frozenset(draining), sessions.damaged, frozenset(sessions.full), sessions.logs)
 
     def able_to_lead(self, partition: PartitionRegistration) -> frozenset[int]:
         """Active brokers, less those with a damaged copy; whoever is in sync has fetched a new one since it said so."""
@@ -183,15 +183,15 @@ def elect(
         probe("controller.election.in_sync_replicas_inactive")
         return Election(None, in_sync)
     may_wait = not (wish.allow_unclean or rules.is_unclean_allowed)
-    best = live.torn.choose((before.topic_id, before.partition), eligible, active, may_wait=may_wait)
+    best = live.logs.choose(before, eligible, active, may_wait=may_wait)
     if best is not None:
         probe("controller.election.eligible_replica")
         return Election(best, (best,))
     if not eligible:
-        for member in last_known:
-            if member in active:
-                probe("controller.election.last_known_leader")
-                return Election(member, (member,), is_unclean=not rules.is_synced)
+        last = live.logs.choose(before, last_known, active, may_wait=may_wait)
+        if last is not None:
+            probe("controller.election.last_known_leader")
+            return Election(last, (last,), is_unclean=not rules.is_synced)
     if rules.is_unclean_allowed or wish.allow_unclean:
         # An adding replica may be empty. If it led, the move would complete and delete the real copies.
         originals = before.replicas if before.move is None else before.move.original
@@ -254,7 +254,7 @@ def change_partition(
         eligible_leader_replicas=tuple(member for member in eligible if member not in election.in_sync_replicas),
         last_known_leaders=last_known if election.leader_id is None else (),
         leader_id=election.leader_id,
-        leader_epoch=before.leader_epoch + (1 if leads_anew else 0),
+        leader_epoch=live.logs.newest_epoch(before) + 1 if leads_anew else before.leader_epoch,
         partition_epoch=before.partition_epoch + 1,
         recovering=recovering,
         reason=reason,

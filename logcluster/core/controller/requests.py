@@ -16,6 +16,7 @@ from logcluster.core.metadata.records import MetadataRecord, RemoteLogRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicId
+from logcluster.model.replica_reports import ReplicaReport
 from logcluster.model.tiering.remote_log import RemoteLog
 
 
@@ -45,9 +46,10 @@ class RegisterBroker:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterBrokerResult:
-    """The broker's epoch."""
+    """The broker's epoch, and whether its disk is the one with which its previous registration shut down cleanly."""
 
     broker_epoch: int
+    is_clean_restart: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +75,11 @@ class Heartbeat:
     log_directory_failed: bool = False
     failed_replicas: tuple[FailedReplica, ...] = ()
     torn_logs: Mapping[tuple[TopicId, int], int] = field(default_factory=dict)
-    """The end offsets of the broker's torn logs, by topic ID and partition."""
+    """The end offsets of the broker's torn logs, by topic ID and partition. Used only if it sends no reports."""
+    has_unverified_logs: bool | None = None
+    """None if the broker is too old to send `replica_reports`."""
+    replica_reports: Mapping[tuple[TopicId, int], ReplicaReport] = field(default_factory=dict)
+    """Some of the logs that the broker has to report; see `log_reports`."""
     feature_level_max: int = 1
     disk_full: bool = False
     storage_use: Mapping[str, int] = field(default_factory=dict)

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from logcluster.core.controller.log_reports import LogReports
 from logcluster.core.controller.state import PartitionKey
-from logcluster.core.controller.torn_logs import TornLogs
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, replica_hosts
 from logcluster.core.rights.storage import StorageUses
 from logcluster.model.probes import probe
@@ -52,7 +52,7 @@ class BrokerSessions:
 
     Attributes:
         damaged: the damaged replicas that brokers last reported; always the same object.
-        torn: the torn logs that brokers last reported.
+        logs: what brokers have reported about their logs.
         full: the brokers that last reported a full disk; always the same object.
         machines: the machine names that brokers last reported; always the same object. They reach the metadata later,
             because a new cluster creates topics before every node is known to support that field.
@@ -69,7 +69,7 @@ class BrokerSessions:
         torn_log_wait_ms: int,
     ) -> None:
         self.damaged: dict[PartitionKey, dict[int, int]] = {}
-        self.torn = TornLogs(brokers, wait_ms=torn_log_wait_ms)
+        self.logs = LogReports(brokers, wait_ms=torn_log_wait_ms)
         self.full: set[int] = set()
         self.machines: dict[int, str] = {}
         self.storage = StorageUses()
@@ -91,7 +91,7 @@ class BrokerSessions:
         session.was_heard = True
         self._sessions[broker_id] = session
         self.note_damaged(broker_id, {})
-        self.torn.forget(broker_id)
+        self.logs.forget(broker_id)
         self.full.discard(broker_id)
         self.storage.forget(broker_id)
         return session
@@ -128,7 +128,7 @@ class BrokerSessions:
         self._sessions.pop(broker_id, None)
         self.machines.pop(broker_id, None)
         self.note_damaged(broker_id, {})
-        self.torn.forget(broker_id)
+        self.logs.forget(broker_id)
         self.full.discard(broker_id)
         self.storage.forget(broker_id)
 

@@ -9,7 +9,7 @@ every read.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypeVar
 
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, TopicImage
@@ -80,11 +80,6 @@ class ControllerState:
     def in_sync_count(self, broker_id: int) -> int:
         """How many partitions count the broker as in sync."""
         return self._in_sync_counts.get(broker_id, 0)
-
-    @property
-    def leaderless(self) -> Container[PartitionKey]:
-        """The partitions without a leader, for lookups."""
-        return self._leaderless
 
     @property
     def leaderless_count(self) -> int:

@@ -87,6 +87,8 @@ LEASES_LEVEL: Final = 3
 """From here on every broker keeps leases and de-duplicates by message ID; older ones would show hidden records."""
 TIERING_LEVEL: Final = 3
 """From here on every node knows which records are in the object store; older leaders could not serve them."""
+UNCLEAN_EPOCH_LEVEL: Final = 4
+"""From here on the metadata remembers unclean elections, so a follower can refuse any other loss of records."""
 
 
 def level_needed(record: MetadataRecord) -> int:
@@ -100,7 +102,8 @@ def _level_of_kind(record: MetadataRecord) -> int:
         case PartitionChangeRecord():
             return FEATURE_LEVEL_MIN if record.assignment is None else MOVES_LEVEL
         case PartitionRecord():
-            return FEATURE_LEVEL_MIN if record.move is None else MOVES_LEVEL
+            level = FEATURE_LEVEL_MIN if record.move is None else MOVES_LEVEL
+            return UNCLEAN_EPOCH_LEVEL if record.unclean_epoch else level
         case BalanceRecord() | RemoteLogRecord():
             return MOVES_LEVEL if isinstance(record, BalanceRecord) else TIERING_LEVEL
         case FeatureLevelRecord(feature_level=feature_level):

@@ -18,6 +18,7 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
+from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     BalanceRecord,
@@ -471,6 +472,7 @@ class MetadataDraft:
         if record.partition_epoch <= before.partition_epoch or record.leader_epoch < before.leader_epoch:
             raise InvariantViolation("partition and leader epochs grow", record=record, before=before)
         assigned = record.assignment or before
+        is_unclean = record.recovering and record.leader_epoch > before.leader_epoch
         after = PartitionRegistration(
             record.topic_id,
             record.partition,
@@ -483,6 +485,7 @@ class MetadataDraft:
             record.partition_epoch,
             record.recovering,
             assigned.move,
+            record.leader_epoch if is_unclean and self._feature_level >= UNCLEAN_EPOCH_LEVEL else before.unclean_epoch,
         )
         partitions[record.partition] = after
         self._changes.note(before, after)
@@ -501,6 +504,7 @@ class MetadataDraft:
             record.partition_epoch,
             record.recovering,
             record.move,
+            record.unclean_epoch,
         )
         if self._notes_changes:
             self._changes.note(partitions.get(record.partition), after)

@@ -111,4 +111,5 @@ def _partition_record(partition: PartitionRegistration) -> PartitionRecord:
         partition_epoch=partition.partition_epoch,
         recovering=partition.is_recovering,
         move=partition.move,
+        unclean_epoch=partition.unclean_epoch,
     )

@@ -101,6 +101,7 @@ class PartitionRecord:
     partition_epoch: int = 0
     recovering: bool = False
     move: PartitionMove | None = None
+    unclean_epoch: int = 0
 
 
 class Assignment(NamedTuple):

@@ -10,6 +10,7 @@ from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import invariant
 from logcluster.model.moves import PartitionMove
+from logcluster.model.rebuilds import EPOCHS_PER_REBUILD
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,6 +76,16 @@ class PartitionRegistration:
     partition_epoch: Final[int]
     is_recovering: Final[bool]
     move: Final[PartitionMove | None] = None
+    unclean_epoch: Final[int] = 0
+    """The leader epoch of the last unclean election at feature level 4 or higher; 0 if there was none."""
+
+    @property
+    def history_epoch(self) -> int:
+        """The leader epoch from which on every committed record must survive.
+
+        An operator may have given up earlier ones, by an unclean election or by rebuilding the quorum.
+        """
+        return max(self.unclean_epoch, self.leader_epoch - self.leader_epoch % EPOCHS_PER_REBUILD)
 
     @property
     def preferred_leader_id(self) -> int:

@@ -36,6 +36,7 @@ class RaftConfig:
         election_timeout_ms_min, election_timeout_ms_max: the silence after which a follower requests pre-votes.
         stickiness_ms: a voter that heard from its leader within this time rejects pre-votes.
         hint_delay_ms_min, hint_delay_ms_max: replace the election timeout after the leader's connection broke.
+        restart_wait_ms: for this long after its start, a voter that has heard of no leader needs every pre-vote.
         check_quorum_ms: a leader that has not heard from a majority for this long steps down.
         disk_stall_ms_max: a leader whose oldest write takes longer steps down.
         request_timeout_ms: after this time, a request without a response no longer occupies the window.
@@ -56,6 +57,7 @@ class RaftConfig:
     stickiness_ms: int = 200
     hint_delay_ms_min: int = 20
     hint_delay_ms_max: int = 100
+    restart_wait_ms: int = 0
     check_quorum_ms: int = 900
     disk_stall_ms_max: int = 3_000
     request_timeout_ms: int = 1_000

@@ -90,6 +90,14 @@ class StrangerNoticed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class EntriesLost:
+    """The voter `node_id` no longer has the entry `match_index`, which it had acknowledged."""
+
+    node_id: int
+    match_index: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Accepted:
     """A proposal or voter change became the log entry (`index`, `term`); not committed yet.
 
@@ -136,6 +144,7 @@ Effect = (
     | LeadershipChanged
     | BootstrapChanged
     | StrangerNoticed
+    | EntriesLost
     | Accepted
     | Refused
 )

@@ -214,7 +214,8 @@ def _settle(state: ReplicaState) -> None:
     if not isinstance(role, PreCandidate | Candidate):
         return
     voters = state.voters.current
-    needed = majority(len(voters))
+    # An old copy of a disk grants votes to logs that lack committed entries. Only the newest log gets all votes.
+    needed = len(voters) if isinstance(role, PreCandidate) and state.awaits_all_voters else majority(len(voters))
     granted = role.ballot.granted_count(voters)
     if granted >= needed:
         if isinstance(role, PreCandidate):
@@ -253,6 +254,8 @@ def _back_off_deadline_ms(state: ReplicaState) -> int:
 
 def arm(state: ReplicaState) -> None:
     """Set the first election deadline after a start: sooner than usual, since a live leader soon shows itself."""
+    if state.log.last_index:
+        state.restart_wait_until_ms = state.now_ms + state.config.restart_wait_ms
     role = state.role
     if not isinstance(role, Follower | Resigned):
         return

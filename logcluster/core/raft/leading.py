@@ -8,7 +8,7 @@ committed with it. That is why each term starts with a NOOP. Voter changes and l
 
 from __future__ import annotations
 
-from logcluster.core.raft.effects import Accepted, RefusalReason
+from logcluster.core.raft.effects import Accepted, EntriesLost, RefusalReason
 from logcluster.core.raft.membership import (
     after_commit,
     change_voters,
@@ -234,7 +234,13 @@ def _on_conflict(
 
     A request that overtook the one before it is refused although both logs agree by now; what it carried was not taken.
     """
-    if response.term != state.term or not was_in_flight:
+    if response.term != state.term:
+        return
+    if progress.has_lost(request):
+        probe("raft.leader.voter_lost_entries")
+        state.emit(EntriesLost(node_id=progress.peer.node_id, match_index=progress.match_index))
+        progress.match_index = progress.commit_sent = 0
+    elif not was_in_flight:
         return
     if request.prev_log_index <= progress.match_index:
         if request.prev_log_index + len(request.entries) > progress.match_index:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from logcluster.core.raft.messages import Voter
+from logcluster.core.raft.messages import AppendRequest, Voter
 from logcluster.model.invariants import invariant
 
 
@@ -29,6 +29,7 @@ class Progress:
         next_index: the first entry to send next.
         last_contact_ms: when the peer's last response arrived; initially, when the leader started to contact it.
         has_answered: the peer has responded to this leader.
+        match_round: the last request that was sent before `match_index` was known.
         heartbeat_round: a heartbeat without a response, which delays the next one.
         is_doubtful: a request was lost and there has been no response since; only heartbeats are sent until there is.
     """
@@ -41,6 +42,7 @@ class Progress:
     commit_sent: int = 0
     last_sent_ms: int = -1
     last_round: int = 0
+    match_round: int = 0
     heartbeat_round: int | None = None
     snapshot_index: int | None = None
     is_doubtful: bool = False
@@ -65,9 +67,13 @@ class Progress:
         """Take note that the peer holds the log up to `index`; say whether that is news."""
         is_news = index > self.match_index
         if is_news:
-            self.match_index = index
+            self.match_index, self.match_round = index, self.last_round
         self.next_index = max(self.next_index, self.match_index + 1)
         return is_news
+
+    def has_lost(self, refused: AppendRequest) -> bool:
+        """Whether the refusal of a request proves that the peer lacks entries which it had acknowledged."""
+        return refused.round > self.match_round and refused.prev_log_index <= self.match_index
 
     def probe_from(self, next_index: int) -> None:
         """Look for the point of agreement again; requests under way no longer count."""

@@ -61,6 +61,7 @@ class ReplicaState:
         self.commit_told: tuple[int, int] | None = None
         """Term and commit index of the leader, as it said last; None since the start: nothing."""
         self.last_leader_contact_ms: int | None = None
+        self.restart_wait_until_ms = 0
         self.is_leader_suspected = False
         self.lost_rounds = 0
         self.role: Role = self._first_role()
@@ -162,6 +163,11 @@ class ReplicaState:
                 "the transition is in the table", frm=type(self.role).__name__, to=type(role).__name__
             )
         self.role = role
+
+    @property
+    def awaits_all_voters(self) -> bool:
+        """Whether the quorum may be returning from an outage, possibly with an old copy of a voter's disk."""
+        return self.last_leader_contact_ms is None and self.now_ms < self.restart_wait_until_ms
 
     def become_follower(self, *, term: int, leader_id: int | None) -> None:
         """Follow in `term`, which is not below the own one; a higher one forgets the vote."""

@@ -8,8 +8,8 @@ from enum import StrEnum
 
 from logcluster.core.metadata.records import PartitionRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.core.rebuild.copies import best_copies
 from logcluster.core.rebuild.reports import LogReport
+from logcluster.model.log_comparison import best_copies
 from logcluster.model.rebuilds import epoch_after_rebuild
 
 

@@ -2,7 +2,8 @@
 
 Truncation uses only leader epochs, never the high watermark (KIP-101). If the follower does not know the leader's
 epoch, it truncates to the end of its largest smaller epoch and sends its position again (KIP-279). The high watermark
-is the leader's, limited to this log's end. It decreases only together with a truncation.
+is the leader's, limited to this log's end. It decreases only together with a truncation, which
+`guard` allows only after an unclean election.
 
 Related modules: `model.epochs` holds the history, and `broker.replication.stream` communicates with the leader. The
 rules are in docs/protocol/replication.md. An offset out of range is never fatal (KAFKA-7414).
@@ -50,7 +51,15 @@ class AskAgain:
     """Subscribe again without any change, because the response is outdated."""
 
 
-FollowerDecision = Truncate | Restart | AskAgain
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Refuse:
+    """Keep the log, because the leader lacks the committed records from `offset` on."""
+
+    offset: int
+    holds_leader_log: bool
+
+
+FollowerDecision = Truncate | Restart | AskAgain | Refuse
 
 
 class FollowerState:
@@ -110,6 +119,29 @@ class FollowerState:
             probe("replication.follower.restarted_at_leader_start")
             return Restart(offset=leader_log_start_offset)
         return AskAgain()
+
+    def guard(
+        self,
+        decision: FollowerDecision,
+        history: LeaderEpochHistory,
+        *,
+        log_start_offset: int,
+        leader_log_end_offset: int,
+        history_epoch: int,
+    ) -> FollowerDecision:
+        """Replace a decision that discards committed records with a refusal.
+
+        Args:
+            history_epoch: see `PartitionRegistration`. Records of earlier epochs may have been given up.
+        """
+        if not isinstance(decision, Truncate | Restart):
+            return decision
+        if self.high_watermark <= max(decision.offset, log_start_offset):
+            return decision
+        if (history.epoch_at(self.high_watermark - 1) or 0) < history_epoch:
+            return decision
+        probe("replication.follower.truncation_refused")
+        return Refuse(offset=decision.offset, holds_leader_log=leader_log_end_offset <= decision.offset)
 
     def on_truncated(self, log_end_offset: int) -> None:
         """The log was cut or restarted; nothing beyond its end is known to be committed here."""

@@ -127,8 +127,13 @@ class Metadata:
             and leader_id in before.move.target
             and before.leader_id is not None
         )
+        # A log that continues an eligible one may replace it; `Election` checks that it has all exposed records.
+        may_continue = before.leader_id is None and any(
+            image.brokers[member].is_active for member in before.eligible_leader_replicas or before.last_known_leaders
+        )
         if (
             not has_just_joined
+            and not may_continue
             and leader_id not in before.in_sync_replicas
             and leader_id not in before.eligible_leader_replicas
             and not is_last_resort

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.ids import TopicId
 from logcluster.sim import partition_work, record_work
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants import assignments
@@ -72,6 +73,11 @@ class Invariants:
         """The row of each hosted partition, of its replica and of its log."""
         self._knows_assignments = False
         self._follow_disks()
+
+    def excuse_leaders(self, topic_id: TopicId) -> None:
+        """Allow the topic's leaders to lack committed records, as after an unclean election."""
+        for key, history in self._context.histories.items():
+            history.is_tainted = history.is_tainted or key.topic_id == topic_id
 
     def _follow_disks(self) -> None:
         self._durability.follow_disks()

@@ -158,6 +158,10 @@ class Stage:
         if not condition:
             self.find(name, detail, "history")
 
+    def excuse_leaders(self, topic: str) -> None:
+        """Allow a leader that lacks committed records. The clients must still find every record in the end."""
+        self._invariants.excuse_leaders(self.partition(topic).topic_id)
+
     def _on_unexpected(self, what: str, error: BaseException | None) -> None:
         self.find("unexpected-error", f"{what}: {error!r}", "crash")
 

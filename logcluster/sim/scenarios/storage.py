@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.broker.scrub.repairs import Repairs
-from logcluster.core.controller.torn_logs import TornLogs
+from logcluster.core.controller.log_reports import LogReports
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.retention import wait_for_retention
@@ -225,7 +225,7 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_rot_after_power_loss,
         options=StageOptions(settings={"data.checkpoint_interval_ms": 600_000}),
-        patch=Patch(Edit(TornLogs.choose, "if not may_wait or", "if True or")),
+        patch=Patch(Edit(LogReports.choose, "if not may_wait:", "if True:")),
     ),
     Scenario(
         name="rot-spreads",

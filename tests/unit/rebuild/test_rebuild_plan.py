@@ -16,7 +16,6 @@ from logcluster.core.metadata.records import (
     RemoveTopicRecord,
     TopicRecord,
 )
-from logcluster.core.rebuild.copies import best_copies
 from logcluster.core.rebuild.plan import plan_rebuild
 from logcluster.core.rebuild.remote_logs import StoredLog
 from logcluster.core.rebuild.reports import (
@@ -30,6 +29,7 @@ from logcluster.core.rebuild.reports import (
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.log_comparison import best_copies
 from logcluster.model.tiering.remote_log import RemoteLog
 
 ORDERS = TopicId(b"o" * 16)

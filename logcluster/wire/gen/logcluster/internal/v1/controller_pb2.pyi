@@ -199,18 +199,22 @@ class RegisterBrokerResponse(_message.Message):
 
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
     GATEWAY_FIELD_NUMBER: _builtins.int
+    CLEAN_RESTART_FIELD_NUMBER: _builtins.int
     broker_epoch: _builtins.int
     gateway: _builtins.bool
     """Confirms `gateway` in the request, which older releases ignore."""
+    clean_restart: _builtins.bool
+    """True if `previous_broker_epoch` is that of the previous registration, so that the disk is current."""
     def __init__(
         self,
         *,
         broker_epoch: _builtins.int = ...,
         gateway: _builtins.bool = ...,
+        clean_restart: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "gateway", b"gateway"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "clean_restart", b"clean_restart", "gateway", b"gateway"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -302,6 +306,8 @@ class BrokerSessionRequest(_message.Message):
     EXTERNAL_FIELD_NUMBER: _builtins.int
     LACKS_OBJECT_STORE_FIELD_NUMBER: _builtins.int
     TORN_LOGS_FIELD_NUMBER: _builtins.int
+    HAS_UNVERIFIED_LOGS_FIELD_NUMBER: _builtins.int
+    REPLICA_REPORTS_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_offset: _builtins.int
@@ -328,6 +334,8 @@ class BrokerSessionRequest(_message.Message):
     """The name of the broker's machine. If empty, brokers with the same address count as one machine."""
     lacks_object_store: _builtins.bool
     """True if the broker's setting tiering.url is empty."""
+    has_unverified_logs: _builtins.bool
+    """True if some replica has not been in sync since an unclean start. Older releases omit it."""
     @_builtins.property
     def failed_replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedReplica]:
         """Replicas that went offline because their log is damaged. They neither lead nor count as holding
@@ -350,7 +358,13 @@ class BrokerSessionRequest(_message.Message):
 
     @_builtins.property
     def torn_logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___TornLog]:
-        """Logs from which recovery truncated a torn write, until their replica is in sync again."""
+        """Logs from which recovery truncated a torn write, until their replica is in sync again.
+        Only controllers that do not know `replica_reports` use it.
+        """
+
+    @_builtins.property
+    def replica_reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaReport]:
+        """Some of the replicas whose partition has no leader, or that refuse to follow their leader."""
 
     def __init__(
         self,
@@ -373,14 +387,72 @@ class BrokerSessionRequest(_message.Message):
         external: _metadata_pb2.ExternalAddress | None = ...,
         lacks_object_store: _builtins.bool = ...,
         torn_logs: _abc.Iterable[Global___TornLog] | None = ...,
+        has_unverified_logs: _builtins.bool | None = ...,
+        replica_reports: _abc.Iterable[Global___ReplicaReport] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["external", b"external"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "external", b"external", "has_unverified_logs", b"has_unverified_logs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__has_unverified_logs: _TypeAlias = _typing.Literal["has_unverified_logs"]  # noqa: Y015
+    _WhichOneofArgType__has_unverified_logs: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__has_unverified_logs) -> _WhichOneofReturnType__has_unverified_logs | None: ...
+
+Global___BrokerSessionRequest: _TypeAlias = BrokerSessionRequest  # noqa: Y015
+
+@_typing.final
+class ReplicaReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
+    EPOCHS_FIELD_NUMBER: _builtins.int
+    EPOCH_START_OFFSETS_FIELD_NUMBER: _builtins.int
+    VERIFIED_FIELD_NUMBER: _builtins.int
+    REFUSES_FIELD_NUMBER: _builtins.int
+    HOLDS_LEADER_LOG_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    leader_epoch: _builtins.int
+    """The partition's leader epoch. The report does not apply to other epochs."""
+    end_offset: _builtins.int
+    high_watermark: _builtins.int
+    verified: _builtins.bool
+    """True if the replica has been in sync since the broker's last unclean start."""
+    refuses: _builtins.bool
+    """True if the leader lacks records below this replica's high watermark."""
+    holds_leader_log: _builtins.bool
+    """True if that leader had no record that this replica lacks."""
+    @_builtins.property
+    def epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The newest leader epochs of the log, and the start offset of each."""
+
+    @_builtins.property
+    def epoch_start_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+        high_watermark: _builtins.int = ...,
+        epochs: _abc.Iterable[_builtins.int] | None = ...,
+        epoch_start_offsets: _abc.Iterable[_builtins.int] | None = ...,
+        verified: _builtins.bool = ...,
+        refuses: _builtins.bool = ...,
+        holds_leader_log: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "epoch_start_offsets", b"epoch_start_offsets", "epochs", b"epochs", "high_watermark", b"high_watermark", "holds_leader_log", b"holds_leader_log", "leader_epoch", b"leader_epoch", "partition", b"partition", "refuses", b"refuses", "topic_id", b"topic_id", "verified", b"verified"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___BrokerSessionRequest: _TypeAlias = BrokerSessionRequest  # noqa: Y015
+Global___ReplicaReport: _TypeAlias = ReplicaReport  # noqa: Y015
 
 @_typing.final
 class TornLog(_message.Message):

@@ -600,6 +600,7 @@ class PartitionRecord(_message.Message):
     RECOVERING_FIELD_NUMBER: _builtins.int
     LAST_KNOWN_LEADERS_FIELD_NUMBER: _builtins.int
     MOVE_FIELD_NUMBER: _builtins.int
+    UNCLEAN_EPOCH_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
@@ -607,6 +608,8 @@ class PartitionRecord(_message.Message):
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
     recovering: _builtins.bool
+    unclean_epoch: _builtins.int
+    """The leader epoch of the last unclean election, or 0. Requires feature level 4."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -633,10 +636,11 @@ class PartitionRecord(_message.Message):
         recovering: _builtins.bool = ...,
         last_known_leaders: _abc.Iterable[_builtins.int] | None = ...,
         move: Global___PartitionMoveRecord | None = ...,
+        unclean_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["move", b"move"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["eligible_leader_replicas", b"eligible_leader_replicas", "in_sync_replicas", b"in_sync_replicas", "last_known_leaders", b"last_known_leaders", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "move", b"move", "partition", b"partition", "partition_epoch", b"partition_epoch", "recovering", b"recovering", "replicas", b"replicas", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["eligible_leader_replicas", b"eligible_leader_replicas", "in_sync_replicas", b"in_sync_replicas", "last_known_leaders", b"last_known_leaders", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "move", b"move", "partition", b"partition", "partition_epoch", b"partition_epoch", "recovering", b"recovering", "replicas", b"replicas", "topic_id", b"topic_id", "unclean_epoch", b"unclean_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

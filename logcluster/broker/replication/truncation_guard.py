@@ -1,0 +1,50 @@
+"""Keeps a follower from discarding committed records on its leader's word (P1, ADR 66)."""
+
+from __future__ import annotations
+
+from logcluster.broker.replication.following import Following
+from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.replication.follower import FollowerDecision, Refuse
+from logcluster.runtime.event_log import get_logger
+from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
+
+log = get_logger("replica_stream")
+
+
+def guarded(
+    following: Following, decision: FollowerDecision, response: pb.PartitionData, image: MetadataImage
+) -> FollowerDecision:
+    """Return the decision about the leader's response, or a refusal in its place."""
+    replica = following.replica
+    registration = image.partition(replica.topic_id, replica.index)
+    if registration is None or image.feature_level < UNCLEAN_EPOCH_LEVEL:
+        return decision
+    if replica.config.unclean_leader_election_enable:
+        return decision
+    # A leader that copied a compacted log does not know the epochs whose records were all replaced by later ones.
+    covered_offset = min(response.diverging_epoch.end_offset, response.high_watermark)
+    if replica.config.is_compacted and covered_offset >= replica.high_watermark:
+        return decision
+    return following.state.guard(
+        decision,
+        replica.log.leader_epochs,
+        log_start_offset=replica.log.log_start_offset,
+        leader_log_end_offset=response.log_end_offset,
+        history_epoch=registration.history_epoch,
+    )
+
+
+def note_refusal(following: Following, refusal: Refuse) -> bool:
+    """Record a refusal, and log it once per leader epoch. Returns whether it is the first."""
+    is_first, following.refusal = following.refusal is None, refusal
+    if is_first:
+        log.error(
+            "truncation_refused",
+            partition=str(following.replica.topic_partition),
+            leader_id=following.leader_id,
+            leader_epoch=following.leader_epoch,
+            high_watermark=following.replica.high_watermark,
+            to_offset=refusal.offset,
+        )
+    return is_first

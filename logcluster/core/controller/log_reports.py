@@ -1,0 +1,191 @@
+"""Chooses the leader of a partition without an ISR by what the replicas report of their logs (ADR 58 and 66).
+
+An eligible replica has all committed records, unless its disk has lost some: recovery truncated corruption as a torn
+write, or the disk is an old copy. Its broker cannot tell, so a replica is *unverified* from an unclean start until it
+is in sync again. A verified eligible replica is elected at once. Otherwise, the logs are compared.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence, Set
+from dataclasses import dataclass
+
+from logcluster.core.controller.requests import Heartbeat
+from logcluster.core.controller.state import PartitionKey
+from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.registrations import PartitionRegistration
+from logcluster.model.log_comparison import best_copies, common_end
+from logcluster.model.probes import probe
+from logcluster.model.replica_reports import ReplicaReport
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    report: ReplicaReport
+    since_ms: int
+    """When this process first reported the log in this leader epoch."""
+    disputes: bool
+    """The replica refuses to follow the leader, or refused to follow the last one."""
+
+
+class LogReports:
+    """What brokers have reported to the active controller about their logs.
+
+    Args:
+        unheard: the brokers that have not sent a heartbeat to this controller. Any of their logs may be unverified.
+        wait_ms: how long an unverified log waits for the reports of other replicas.
+    """
+
+    def __init__(self, unheard: Iterable[int] = (), *, wait_ms: int = 0) -> None:
+        self._doubted = set(unheard)
+        """Brokers whose logs count as unverified unless a report says otherwise."""
+        self._old_torn: dict[int, Set[PartitionKey]] = {}
+        """The torn logs of each broker that is too old to send reports."""
+        self._entries: dict[PartitionKey, dict[int, _Entry]] = {}
+        self._reported: dict[int, set[PartitionKey]] = {}
+        self._wait_ms = wait_ms
+        self._now_ms = 0
+
+    def note(self, heartbeat: Heartbeat, image: MetadataImage, *, now_ms: int) -> bool:
+        """Record the reports in a heartbeat. Returns whether logs that it does not name have become verified."""
+        broker_id, self._now_ms = heartbeat.broker_id, now_ms
+        has_gained_trust = broker_id in self._doubted and not heartbeat.has_unverified_logs
+        self._doubted.discard(broker_id)
+        if heartbeat.has_unverified_logs:
+            self._doubted.add(broker_id)
+        torn_before = self._old_torn.pop(broker_id, frozenset())
+        if heartbeat.has_unverified_logs is None:
+            self._old_torn[broker_id] = heartbeat.torn_logs.keys()
+        is_withdrawn = not torn_before <= heartbeat.torn_logs.keys()
+        reports = reports_in(heartbeat, image)
+        if is_withdrawn or not reports:
+            self._drop_reports(broker_id)
+        for partition, report in reports:
+            self._enter(broker_id, partition, report)
+        return has_gained_trust or is_withdrawn
+
+    def _enter(self, broker_id: int, partition: PartitionRegistration, report: ReplicaReport) -> None:
+        key = (partition.topic_id, partition.partition)
+        entries = self._entries.setdefault(key, {})
+        since_ms, disputes = self._now_ms, report.refuses
+        if (before := entries.get(broker_id)) is not None:
+            age = report.partition_leader_epoch - before.report.partition_leader_epoch
+            since_ms = before.since_ms if age == 0 else since_ms
+            disputes = disputes or (before.disputes and age <= 1 and partition.leader_id is None)
+        entries[broker_id] = _Entry(report, since_ms, disputes)
+        self._reported.setdefault(broker_id, set()).add(key)
+
+    def forget(self, broker_id: int) -> None:
+        """Drop the reports of a process that has been replaced or unregistered."""
+        self._old_torn.pop(broker_id, None)
+        self._drop_reports(broker_id)
+
+    def _drop_reports(self, broker_id: int) -> None:
+        for key in self._reported.pop(broker_id, ()):
+            del self._entries[key][broker_id]
+            if not self._entries[key]:
+                del self._entries[key]
+
+    def concerns(self, key: PartitionKey) -> bool:
+        """Whether an election depends on reports about this very partition."""
+        return key in self._entries
+
+    def is_disputed(self, partition: PartitionRegistration) -> bool:
+        """Whether a replica has committed records that the leader lacks, or that the last leader lacked."""
+        epoch_min = partition.leader_epoch - (partition.leader_id is None)
+        entries = self._entries.get((partition.topic_id, partition.partition), {}).values()
+        return any(entry.disputes and entry.report.partition_leader_epoch >= epoch_min for entry in entries)
+
+    def newest_epoch(self, partition: PartitionRegistration) -> int:
+        """The highest leader epoch in use. A log is ahead of the metadata if voters have returned with old copies."""
+        entries = self._entries.get((partition.topic_id, partition.partition))
+        if entries is None:
+            return partition.leader_epoch
+        return max(partition.leader_epoch, *(entry.report.leader_epoch for entry in entries.values()))
+
+    def choose(
+        self, partition: PartitionRegistration, eligible: Sequence[int], active: Set[int], *, may_wait: bool
+    ) -> int | None:
+        """Return the replica that should lead, or None if no eligible one is active or the election must wait."""
+        candidates = [member for member in eligible if member in active]
+        if not candidates or len(partition.replicas) == 1:
+            return next(iter(candidates), None)
+        key = (partition.topic_id, partition.partition)
+        entries = {
+            member: entry
+            for member, entry in self._entries.get(key, {}).items()
+            if entry.report.partition_leader_epoch == partition.leader_epoch
+        }
+        logs = {member: entry.report for member, entry in entries.items()}
+        if not self.is_disputed(partition):
+            for member in candidates:
+                if logs[member].is_verified if member in logs else self._is_trusted(member, key):
+                    return member
+        best = _best(partition, eligible, {member: log for member, log in logs.items() if member in active})
+        if not may_wait:
+            return candidates[0] if best is None else best
+        if best is not None and partition.leader_id is None:
+            waited_ms = self._now_ms - min(entries[member].since_ms for member in candidates if member in entries)
+            if waited_ms < self._wait_ms:
+                awaited = {*eligible, *(active & set(partition.replicas)).difference(self._old_torn)}
+                overall = _best(partition, eligible, logs)  # its broker may have failed again
+                is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
+            else:
+                is_decided = len(candidates) == len(eligible) or not _is_contradicted(partition, logs[best], logs)
+            if is_decided:
+                probe("controller.election.logs_compared")
+                return best
+        probe("controller.election.torn_log_waits")
+        return None
+
+    def _is_trusted(self, broker_id: int, key: PartitionKey) -> bool:
+        return broker_id not in self._doubted and key not in self._old_torn.get(broker_id, ())
+
+
+def reports_in(heartbeat: Heartbeat, image: MetadataImage) -> list[tuple[PartitionRegistration, ReplicaReport]]:
+    """The reports about current leader epochs. An older broker reports only the length of its torn logs."""
+    found = []
+    is_old = heartbeat.has_unverified_logs is None
+    for key in heartbeat.torn_logs if is_old else heartbeat.replica_reports:
+        partition = image.partition(*key)
+        if partition is None or heartbeat.broker_id not in partition.replicas:
+            continue
+        if is_old:
+            report = ReplicaReport(partition_leader_epoch=partition.leader_epoch, end_offset=heartbeat.torn_logs[key])
+        else:
+            report = heartbeat.replica_reports[key]
+        if report.partition_leader_epoch == partition.leader_epoch:
+            found.append((partition, report))
+    return found
+
+
+def _best(partition: PartitionRegistration, eligible: Sequence[int], logs: Mapping[int, ReplicaReport]) -> int | None:
+    """The best eligible log, or another one that continues it. Any other log may lack committed records."""
+    eligible_logs = {member: logs[member] for member in eligible if member in logs}
+    if not eligible_logs:
+        return None
+    best = best_copies(eligible_logs)[0]
+    for member in partition.replicas if partition.move is None else partition.move.original:
+        log = logs.get(member)
+        if (
+            log is not None
+            and log.end_offset > logs[best].end_offset
+            and log.last_epoch >= max(logs[best].last_epoch, partition.history_epoch)
+            and _holds(log, logs[best])
+        ):
+            best = member
+    return best
+
+
+def _holds(log: ReplicaReport, other: ReplicaReport) -> bool:
+    return common_end(log, other) == other.end_offset
+
+
+def _is_contradicted(partition: PartitionRegistration, best: ReplicaReport, logs: Mapping[int, ReplicaReport]) -> bool:
+    """Whether another log has records that `best` lacks, and that are committed or belong to a later leader."""
+    for other in logs.values():
+        fork = common_end(best, other)
+        is_later = other.last_epoch > best.last_epoch and best.high_watermark <= fork < other.end_offset
+        if other.last_epoch >= partition.history_epoch and (other.high_watermark > fork or is_later):
+            return True
+    return False

@@ -1,0 +1,194 @@
+"""Scenarios in which a node returns with an old copy of its disk, such as a restored snapshot (P1, ADR 66)."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from logcluster.core.controller import brokers, log_reports
+from logcluster.core.controller.bulk_changes import BulkChanges
+from logcluster.core.controller.log_reports import LogReports
+from logcluster.core.raft import election, leading
+from logcluster.core.replication.follower import FollowerState
+from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.sim.scenarios.scenario import Scenario
+from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.storage.log_manager import LogManager
+
+_SOURCE: Final = "KIP-966; a machine restored from a snapshot"
+_LOSS: Final = frozenset({"lost-write", "committed-record-lost"})
+_NO_CHECKPOINTS: Final = StageOptions(settings={"data.checkpoint_interval_ms": 600_000})
+"""Replicas then forget their high watermark in a crash, so that no refusal to truncate hides a wrong election."""
+_WAITS_BRIEFLY: Final = StageOptions(settings={"broker.torn_log_wait_ms": 300, "data.checkpoint_interval_ms": 100})
+
+
+async def _outage(stage: Stage, *, is_clean_copy: bool = False) -> tuple[int, int]:
+    """Leave both replicas down, the first with half of the records. Returns them."""
+    old, intact = stage.others(stage.controller())
+    await stage.create_topic("orders", [old, intact])
+    writer = await stage.writer()
+    await stage.send(writer, "orders", 3)
+    if is_clean_copy:
+        await stage.machine(old).stop()
+    copy = stage.machine(old).copy_disk()
+    await stage.running(old)
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "both replicas are in sync")
+    await stage.send(writer, "orders", 3)
+    await stage.sleep(400)
+    stage.crash(old, intact)
+    stage.machine(old).restore_disk(copy)
+    return old, intact
+
+
+async def _returns_first(stage: Stage, *, is_clean_copy: bool = False, restarts_cleanly: bool = False) -> None:
+    old, intact = await _outage(stage, is_clean_copy=is_clean_copy)
+    await stage.running(old)
+    if restarts_cleanly:
+        await stage.machine(old).stop()
+        await stage.running(old)
+    await stage.sleep(4_000)
+    await stage.running(intact)
+
+
+async def _is_elected(stage: Stage) -> None:
+    old, intact = await _outage(stage)
+    stage.excuse_leaders("orders")
+    await stage.running(old)
+    await stage.wait_until(lambda: stage.leader_of("orders") == old, "the old copy leads")
+    await stage.running(intact)
+    await stage.sleep(2_000)
+
+
+async def _third_replica_has_more(stage: Stage) -> None:
+    old, absent, third = stage.others(stage.controller())[:3]
+    await stage.create_topic("orders", [old, absent, third])
+    writer = await stage.writer()
+    await stage.send(writer, "orders", 3)
+    copy = stage.machine(old).copy_disk()
+    await stage.send(writer, "orders", 3)
+    stage.crash(third)
+    await stage.wait_until(lambda: third not in stage.in_sync("orders"), "the third replica is not eligible")
+    await stage.sleep(100)
+    stage.crash(old, absent)
+    stage.machine(old).restore_disk(copy)
+    await stage.running(third)
+    await stage.wait_until(lambda: stage.leader_of("orders") is None, "the partition has no leader")
+    await stage.running(old)
+    await stage.wait_until(lambda: stage.leader_of("orders") is not None, "the wait has ended")
+
+
+async def _voter_returns(stage: Stage) -> None:
+    old, _ = stage.others(stage.controller())
+    copy = stage.machine(old).copy_disk()
+    await stage.create_topic("orders", stage.others())
+    stage.crash(old)
+    stage.machine(old).restore_disk(copy, with_quorum=True)
+    await stage.running(old)
+    await stage.sleep(1_000)
+    node = stage.machine(old).node
+    stored = None if node is None or node.controller is None else node.controller.committed.topic_by_name("orders")
+    stage.expect(stored is not None, "script-voter-behind", "the voter's log lacks a committed topic")
+
+
+async def _voter_outvotes(stage: Stage) -> None:
+    intact = stage.controller()
+    old, behind = stage.others(intact)
+    copy = stage.machine(old).copy_disk()
+    stage.crash(behind)
+    await stage.create_topic("orders", [intact, old])
+    await stage.send(await stage.writer(), "orders", 3)
+    stage.crash(intact, old)
+    stage.machine(old).restore_disk(copy, with_quorum=True)
+    stage.start(old, behind)
+    await stage.sleep(1_500)
+    await stage.running(intact, old, behind)
+
+
+SCENARIOS: Final = (
+    Scenario(
+        name="old-copy-returns-first",
+        title="After an outage, a broker starts from a snapshot and is elected, and the intact replica truncates",
+        source=_SOURCE,
+        safeguard="after an unclean stop, a replica leads only when its log has been compared with the other ones",
+        ablation="unverified-log-waits",
+        expected=_LOSS,
+        play=_returns_first,
+        options=_NO_CHECKPOINTS,
+        patch=Patch(Edit(LogReports.choose, "if logs[member].is_verified if", "if True if")),
+    ),
+    Scenario(
+        name="old-copy-of-stopped-broker",
+        title="The old copy has the marker of an earlier clean shutdown, and is trusted for it",
+        source=_SOURCE,
+        safeguard="a clean-shutdown marker counts only if it names the broker's latest registration",
+        ablation="marker-is-latest",
+        expected=_LOSS,
+        play=partial(_returns_first, is_clean_copy=True),
+        options=_NO_CHECKPOINTS,
+        patch=Patch(Edit(brokers.Brokers.register, "is_clean_restart=is_clean", "is_clean_restart=True")),
+    ),
+    Scenario(
+        name="old-copy-restarts-cleanly",
+        title="A broker with an old copy is restarted while it waits, and its clean shutdown makes it trusted",
+        source=_SOURCE,
+        safeguard="the clean-shutdown marker records that logs were still unverified",
+        ablation="doubt-survives-shutdown",
+        expected=_LOSS,
+        play=partial(_returns_first, restarts_cleanly=True),
+        options=_NO_CHECKPOINTS,
+        patch=Patch(Edit(LogManager.close, "bool(self.unverified)", "False")),
+    ),
+    Scenario(
+        name="old-copy-beside-third-replica",
+        title="The intact eligible replica stays away, and an old copy erases the records of one that is not eligible",
+        source=_SOURCE,
+        safeguard="a replica whose log continues the best eligible one is elected in its place",
+        ablation="longer-log-leads",
+        expected=_LOSS,
+        play=_third_replica_has_more,
+        options=StageOptions(brokers=5, settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300}),
+        patch=Patch(Edit(log_reports._best, "log is not None", "False")),
+    ),
+    Scenario(
+        name="old-copy-is-elected",
+        title="An old copy leads after the wait, and the intact replica truncates committed records when it returns",
+        source=_SOURCE,
+        safeguard="a follower refuses to truncate below its high watermark unless an election was unclean",
+        ablation="truncation-refused",
+        expected=frozenset({"lost-write"}),
+        play=_is_elected,
+        options=_WAITS_BRIEFLY,
+        patch=Patch(Edit(FollowerState.guard, "if not isinstance(decision, Truncate | Restart):", "if True:")),
+    ),
+    Scenario(
+        name="old-copy-keeps-leading",
+        title="An old copy stays the leader, although the replica that refuses to follow it has all records",
+        source=_SOURCE,
+        safeguard="the controller deposes a leader that lacks the committed records of a follower",
+        ablation="refusal-deposes-leader",
+        expected=frozenset({"no-convergence"}),
+        play=_is_elected,
+        options=_WAITS_BRIEFLY,
+        patch=Patch(Edit(BulkChanges.act_on_reports, "elif report.refuses and", "elif False and")),
+    ),
+    Scenario(
+        name="old-copy-of-voter",
+        title="A voter returns with fewer entries than it had acknowledged, and the leader never sends them again",
+        source="etcd's panic 'tocommit is out of range'; a machine restored from a snapshot",
+        safeguard="a leader stops counting the entries that a voter has lost, and sends them again",
+        ablation="voter-is-repaired",
+        expected=frozenset({"script-voter-behind"}),
+        play=_voter_returns,
+        patch=Patch(Edit(leading._on_conflict, "if progress.has_lost(request)", "if False")),
+    ),
+    Scenario(
+        name="old-copy-outvotes",
+        title="After an outage, an old copy of a voter elects one that was behind, and committed metadata is lost",
+        source="Raft paper §5.4.1, which assumes that a disk never goes back",
+        safeguard="for a few seconds after its start, a voter campaigns only with the pre-votes of all voters",
+        ablation="restart-awaits-voters",
+        expected=frozenset({"raft-leader-completeness"}),
+        play=_voter_outvotes,
+        patch=Patch(Edit(election._settle, "and state.awaits_all_voters", "and False")),
+    ),
+)
