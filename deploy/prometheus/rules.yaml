@@ -173,6 +173,13 @@ groups:
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} are damaged and have not been restored"
           runbook: docs/reference/runbooks.md#logclusterreplicasdamaged
+      - alert: LogClusterReplicaRefusesLeader
+        expr: logcluster_log_replicas_refusing > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have committed records that their leader lacks"
+          runbook: docs/reference/runbooks.md#logclusterreplicarefusesleader
       - alert: LogClusterScrubDamage
         expr: logcluster_scrub_damaged_replicas > 0
         for: 10m

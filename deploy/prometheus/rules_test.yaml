@@ -355,6 +355,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'logcluster_log_replicas_refusing{instance="a"}', values: "0x2 2x20"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: LogClusterReplicaRefusesLeader, exp_alerts: []}
+      - eval_time: 5m
+        alertname: LogClusterReplicaRefusesLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "2 replicas on a have committed records that their leader lacks"
+              runbook: docs/reference/runbooks.md#logclusterreplicarefusesleader
+
+  - interval: 1m
+    input_series:
       - {series: 'logcluster_scrub_damaged_replicas{instance="a"}', values: "0x2 2x20"}
       - {series: 'logcluster_scrub_damaged_replicas{instance="b"}', values: "0x2 1x5 0x20"}
     alert_rule_test:

@@ -768,6 +768,13 @@ def test_faults_that_only_the_metrics_show_are_reported_as_by_top(network: FakeN
     assert (bad(found), bad(found, "warning")) == ({("broker-logs", "broker 0")}, {("broker-disk", "broker 1")})
 
 
+def test_a_replica_that_refuses_its_leader_is_a_failure(network: FakeNetwork) -> None:
+    network.answer = replace(network.answer, brokers=tuple(broker(number, http_port=7072) for number in IDS))
+    network.pages[0] = "logcluster_log_replicas_refusing 1"
+
+    assert bad(checks(exit_code=1)) == {("broker-logs", "broker 0")}
+
+
 def test_every_one_of_many_queues_is_checked(network: FakeNetwork) -> None:
     network.work.queues = {f"g{number}": queue_of(f"g{number}", int(number == 149)) for number in range(150)}
 

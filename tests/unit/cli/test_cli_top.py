@@ -59,6 +59,7 @@ def exposition(produced: int = 0, *, start: float = 1000, end: int = 0, loop: in
         "logcluster_log_directory_disk_bytes 1e11",
         "logcluster_log_directory_failed 0",
         "logcluster_log_replicas_failed 0",
+        "logcluster_log_replicas_refusing 0",
         "logcluster_partitions_under_min_in_sync 0",
         f"process_cpu_seconds_total {produced / 100}",
         "process_resident_memory_bytes 8e7",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.core.replication.follower import AskAgain, FollowerState, Restart, Truncate
+from logcluster.core.replication.follower import AskAgain, FollowerState, Refuse, Restart, Truncate
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
 from logcluster.model.invariants import InvariantViolation
 
@@ -80,3 +80,28 @@ def test_out_of_range_is_never_fatal(own_end: int, decision: object) -> None:
 def test_check_notices_a_high_watermark_beyond_the_log() -> None:
     with pytest.raises(InvariantViolation):
         make_follower(high_watermark=5).check(4)
+
+
+@pytest.mark.parametrize(
+    ("decision", "log_start_offset", "history_epoch", "is_refused"),
+    [
+        (Truncate(offset=9, is_below_high_watermark=True), 0, 2, True),
+        (Restart(offset=3), 5, 0, True),
+        (Truncate(offset=10, is_below_high_watermark=False), 0, 0, False),
+        (Restart(offset=20), 0, 0, False),
+        (Restart(offset=3), 10, 0, False),
+        (Truncate(offset=9, is_below_high_watermark=True), 0, 3, False),
+    ],
+    ids=["truncation", "restart", "uncommitted", "deleted-by-the-leader", "nothing-committed", "unclean-election"],
+)
+def test_committed_records_are_discarded_only_after_an_unclean_election(
+    decision: Truncate | Restart, log_start_offset: int, history_epoch: int, is_refused: bool
+) -> None:
+    guarded = make_follower(high_watermark=10).guard(
+        decision,
+        LeaderEpochHistory([(2, log_start_offset)]),
+        log_start_offset=log_start_offset,
+        leader_log_end_offset=30,
+        history_epoch=history_epoch,
+    )
+    assert guarded == (Refuse(offset=decision.offset, holds_leader_log=False) if is_refused else decision)

@@ -1,0 +1,145 @@
+"""Elections by what the replicas of a partition report about their logs."""
+
+import pytest
+from support.core.controller_bench import Bench
+
+from logcluster.core.controller.requests import ElectLeaders
+from logcluster.core.metadata.image import EMPTY
+from logcluster.core.metadata.image_records import image_records
+from logcluster.core.metadata.records import FeatureLevelRecord
+from logcluster.model.errors import ElectionNotNeeded
+from logcluster.model.replica_reports import ReplicaReport
+from logcluster.wire.records import record_from_pb, record_to_pb
+
+WAIT_MS = 1_000
+
+
+def cluster(level=4):
+    bench = Bench(3, torn_log_wait_ms=WAIT_MS)
+    bench.do_records([FeatureLevelRecord(feature_level=level)])
+    bench.topic()
+    return bench
+
+
+@pytest.fixture
+def down():
+    """All brokers are down, and 0 and 1 are eligible."""
+    bench = cluster()
+    for broker_id in (2, 1, 0):
+        bench.crash(broker_id)
+    assert set(bench.part().eligible_leader_replicas) == {0, 1}
+    return bench
+
+
+def report(bench, broker_id, end_offset, epochs=((0, 0),), *, age=0, **facts):
+    part = bench.part()
+    log = ReplicaReport(
+        partition_leader_epoch=part.leader_epoch - age, end_offset=end_offset, leader_epochs=epochs, **facts
+    )
+    bench.beat(broker_id, has_unverified_logs=True, replica_reports={(part.topic_id, 0): log})
+
+
+def comes_back(bench, broker_id, *log, **facts):
+    bench.register(broker_id, incarnation=b"b", feature_level_max=4)
+    report(bench, broker_id, *log, **facts)
+
+
+def test_a_verified_replica_does_not_wait(down):
+    comes_back(down, 0, 5, is_verified=True)
+    assert down.part().leader_id == 0
+
+
+def test_a_report_of_an_earlier_epoch_proves_nothing(down):
+    comes_back(down, 0, 5, is_verified=True, age=1)
+    assert down.part().leader_id is None
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+@pytest.mark.parametrize(
+    ("old", "intact"),
+    [
+        ({"end_offset": 3}, {"end_offset": 6}),
+        ({"end_offset": 0, "epochs": ()}, {"end_offset": 6}),
+        ({"end_offset": 9}, {"end_offset": 6, "epochs": ((0, 0), (1, 4))}),
+        ({"end_offset": 5, "epochs": ((0, 0), (1, 4))}, {"end_offset": 6, "high_watermark": 6}),
+    ],
+    ids=["shorter", "empty", "longer-in-an-earlier-epoch", "later-epoch-that-was-not-committed"],
+)
+def test_the_intact_log_wins(down, order, old, intact):
+    for broker_id in order:
+        assert down.part().leader_id is None
+        comes_back(down, broker_id, **(intact if broker_id else old))
+    assert (down.part().leader_id, down.part().is_recovering) == (1, False)
+
+
+@pytest.mark.parametrize(("epochs", "leaders"), [(((0, 0),), {2}), (((0, 0), (1, 4)), {0, 1})])
+def test_a_replica_that_is_not_eligible_leads_only_if_it_continues_the_log(down, epochs, leaders):
+    comes_back(down, 2, 9, epochs)
+    comes_back(down, 0, 5)
+    comes_back(down, 1, 5)
+    assert down.part().leader_id in leaders
+
+
+def test_an_active_replica_is_awaited(down):
+    down.register(2, incarnation=b"b", feature_level_max=4)
+    down.beat(2, has_unverified_logs=True)
+    comes_back(down, 0, 5)
+    comes_back(down, 1, 5)
+    assert down.part().leader_id is None
+
+
+@pytest.mark.parametrize(
+    ("third", "leader_id"),
+    [
+        ({"end_offset": 3}, 0),
+        ({"end_offset": 9}, 0),
+        ({"end_offset": 9, "high_watermark": 6}, None),
+        ({"end_offset": 5, "epochs": ((0, 0), (1, 4))}, None),
+    ],
+)
+def test_the_wait_does_not_end_for_a_log_that_is_shown_to_lack_records(down, third, leader_id):
+    comes_back(down, 2, **third)
+    down.crash(2)
+    comes_back(down, 0, 5)
+    down.now_ms += WAIT_MS
+    report(down, 0, 5)
+    assert down.part().leader_id == leader_id
+
+
+def test_the_new_epoch_is_above_those_of_the_logs(down):
+    comes_back(down, 0, 5)
+    comes_back(down, 1, 6, ((0, 0), (7, 5)))
+    assert down.part().leader_epoch == 8
+
+
+def test_a_leader_is_deposed_for_an_in_sync_replica_that_refuses_it():
+    bench = cluster()
+    report(bench, 1, 6, high_watermark=6, refuses=True)
+    report(bench, 0, 3, is_verified=True)
+    report(bench, 1, 6, high_watermark=6, is_verified=True)
+    assert bench.part().leader_id is None
+    report(bench, 2, 3, is_verified=True)
+    assert (bench.part().leader_id, bench.part().is_recovering) == (1, False)
+
+
+@pytest.mark.parametrize(("holds_leader_log", "leader_id"), [(True, None), (False, 0)])
+def test_another_replica_deposes_the_leader_only_if_it_holds_its_whole_log(holds_leader_log, leader_id):
+    bench = cluster()
+    bench.alter((0, 2))
+    report(bench, 1, 6, high_watermark=6, refuses=True, holds_leader_log=holds_leader_log)
+    assert bench.part().leader_id == leader_id
+
+
+@pytest.mark.parametrize(("level", "unclean_epoch"), [(3, 0), (4, 1)])
+def test_an_unclean_election_settles_a_dispute_and_is_remembered(level, unclean_epoch):
+    bench = cluster(level)
+    bench.alter((0, 2))
+    election = ElectLeaders(partitions=(("t", 0),), unclean=True)
+    assert isinstance(bench.do(election)[0].error, ElectionNotNeeded)
+    report(bench, 1, 6, high_watermark=6, refuses=True)
+    assert bench.do(election)[0].leader_id == 0
+    bench.alter((0, 2))
+    bench.crash(0)
+    snapshot = [record_from_pb(record_to_pb(record)) for record in image_records(bench.image)]
+    restored, _ = EMPTY.apply(snapshot, offset=bench.index, term=1)
+    assert restored.partition(bench.part().topic_id, 0).history_epoch == unclean_epoch
