@@ -10,7 +10,7 @@ import errno
 from typing import Final
 
 from logcluster.sim.scenarios.scenario import Scenario
-from logcluster.sim.scenarios.stage import Stage
+from logcluster.sim.scenarios.stage import Stage, StageOptions
 
 
 async def _all_lose_power(stage: Stage) -> None:
@@ -38,7 +38,7 @@ async def _one_power_failure(stage: Stage) -> None:
     stage.isolate(last)
     stage.join(failing, away)
     await stage.running(failing)
-    await stage.wait_until(lambda: stage.leader_of("orders") == failing, "the replica that lost power is the leader")
+    await stage.wait_until(lambda: stage.leader_of("orders") in (failing, away), "one of the two is the leader")
     await stage.send(writer, "orders")
 
 
@@ -92,6 +92,7 @@ SCENARIOS: Final = (
         ablation="fsync-before-ack",
         expected=frozenset({"lost-write"}),
         play=_one_power_failure,
+        options=StageOptions().trusting(),
     ),
     Scenario(
         name="failed-fsync",
@@ -113,5 +114,6 @@ SCENARIOS: Final = (
         ablation="unclean-restart-detection",
         expected=frozenset({"lost-write"}),
         play=_power_lost_while_eligible,
+        options=StageOptions().trusting(),
     ),
 )

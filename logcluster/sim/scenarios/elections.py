@@ -189,6 +189,7 @@ SCENARIOS: Final = (
         ablation="lost-disk-detection",
         expected=frozenset({"lost-write"}),
         play=_disk_replaced,
+        options=StageOptions().trusting(),
     ),
     Scenario(
         name="unclean-election",

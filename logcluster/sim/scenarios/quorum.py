@@ -195,6 +195,6 @@ SCENARIOS: Final = (
         ablation="commit-before-answer",
         expected=frozenset({"lost-write"}),
         play=_answered_before_committed,
-        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 200}),
+        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 200}).trusting(),
     ),
 )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeVar
 
 from logcluster.broker.replication.partition import Partition
@@ -18,7 +18,7 @@ from logcluster.check.history import Recorder
 from logcluster.client.client import Client
 from logcluster.client.offsets import Isolation
 from logcluster.client.records import Point
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.node import Node
@@ -71,6 +71,11 @@ class StageOptions:
     feature_level_max: int = FEATURE_LEVEL_MAX
     work_factor: float = 0.0
     serves_kafka: bool = False
+
+    def trusting(self) -> StageOptions:
+        """These options without the wait for other logs and the refusal to truncate, which hide earlier safeguards."""
+        settings = {**self.settings, "broker.torn_log_wait_ms": 1}
+        return replace(self, settings=settings, feature_level_max=UNCLEAN_EPOCH_LEVEL - 1)
 
 
 class Stage:

@@ -166,6 +166,7 @@ SCENARIOS: Final = (
         ablation="epoch-in-lookup-reply",
         expected=frozenset({"log-divergence"}),
         play=_epoch_unknown_to_the_leader,
+        options=StageOptions().trusting(),
     ),
     Scenario(
         name="same-epoch-again",
@@ -175,6 +176,7 @@ SCENARIOS: Final = (
         ablation="new-epoch-after-restart",
         expected=frozenset({"log-divergence"}),
         play=_same_epoch_again,
+        options=StageOptions().trusting(),
     ),
     Scenario(
         name="deposed-leader-changes-the-set",
@@ -184,7 +186,9 @@ SCENARIOS: Final = (
         ablation="stale-leader-fencing",
         expected=frozenset({"lost-write"}),
         play=_deposed_leader_changes_the_set,
-        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 300, "broker.session_timeout_ms": 6_000}),
+        options=StageOptions(
+            settings={"broker.replica_lag_time_max_ms": 300, "broker.session_timeout_ms": 6_000}
+        ).trusting(),
     ),
     Scenario(
         name="late-data-of-deposed-leader",
