@@ -39,7 +39,7 @@ async def _one_power_failure(stage: Stage) -> None:
     stage.join(failing, away)
     await stage.running(failing)
     await stage.wait_until(lambda: stage.leader_of("orders") in (failing, away), "one of the two is the leader")
-    await stage.send(writer, "orders")
+    await stage.send(await stage.writer("again"), "orders")
 
 
 async def _sync_fails(stage: Stage) -> None:
