@@ -39,6 +39,8 @@ class LogReports:
     def __init__(self, unheard: Iterable[int] = (), *, wait_ms: int = 0) -> None:
         self._doubted = set(unheard)
         """Brokers whose logs count as unverified unless a report says otherwise."""
+        self._returning: set[int] = set()
+        """Brokers that are about to become active."""
         self._old_torn: dict[int, Set[PartitionKey]] = {}
         """The torn logs of each broker that is too old to send reports."""
         self._entries: dict[PartitionKey, dict[int, _Entry]] = {}
@@ -53,6 +55,9 @@ class LogReports:
         self._doubted.discard(broker_id)
         if heartbeat.has_unverified_logs:
             self._doubted.add(broker_id)
+        self._returning.discard(broker_id)
+        if image.brokers[broker_id].is_fenced and not heartbeat.log_directory_failed:
+            self._returning.add(broker_id)
         torn_before = self._old_torn.pop(broker_id, frozenset())
         if heartbeat.has_unverified_logs is None:
             self._old_torn[broker_id] = heartbeat.torn_logs.keys()
@@ -74,6 +79,11 @@ class LogReports:
             disputes = disputes or (before.disputes and age <= 1 and partition.leader_id is None)
         entries[broker_id] = _Entry(report, since_ms, disputes)
         self._reported.setdefault(broker_id, set()).add(key)
+
+    def expect(self, broker_id: int) -> None:
+        """A new process is registering with the broker's disk. Elections wait for its reports."""
+        self.forget(broker_id)
+        self._returning.add(broker_id)
 
     def forget(self, broker_id: int) -> None:
         """Drop the reports of a process that has been replaced or unregistered."""
@@ -127,7 +137,8 @@ class LogReports:
         if best is not None and partition.leader_id is None:
             waited_ms = self._now_ms - min(entries[member].since_ms for member in candidates if member in entries)
             if waited_ms < self._wait_ms:
-                awaited = {*eligible, *(active & set(partition.replicas)).difference(self._old_torn)}
+                present = (member for member in partition.replicas if member in active or member in self._returning)
+                awaited = {*eligible, *(member for member in present if member not in self._old_torn)}
                 overall = _best(partition, eligible, logs)  # its broker may have failed again
                 is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
             else:

@@ -143,3 +143,16 @@ def test_an_unclean_election_settles_a_dispute_and_is_remembered(level, unclean_
     snapshot = [record_from_pb(record_to_pb(record)) for record in image_records(bench.image)]
     restored, _ = EMPTY.apply(snapshot, offset=bench.index, term=1)
     assert restored.partition(bench.part().topic_id, 0).history_epoch == unclean_epoch
+
+
+def test_the_last_known_leader_waits_for_a_replica_that_is_registering():
+    bench = Bench(2)
+    bench.topic(assignments=((0, 1),), flush_mode="async")
+    bench.crash(1)
+    bench.crash(0)
+    comes_back(bench, 0, 3)
+    bench.register(1, incarnation=b"b")
+    report(bench, 0, 3)
+    assert bench.part().leader_id is None
+    report(bench, 1, 6)
+    assert bench.part().leader_id == 1
