@@ -128,8 +128,11 @@ class Metadata:
             and before.leader_id is not None
         )
         # A log that continues an eligible one may replace it; `Election` checks that it has all exposed records.
+        copies = self._context.copies.get(PartitionKey(after.topic_id, after.partition), {})
+        ends: dict[int | None, int] = {node_id: copy.log_end_offset for node_id, copy in copies.items()}
         may_continue = before.leader_id is None and any(
-            image.brokers[member].is_active for member in before.eligible_leader_replicas or before.last_known_leaders
+            image.brokers[member].is_active and ends.get(leader_id, 0) > ends.get(member, 0)
+            for member in before.eligible_leader_replicas or before.last_known_leaders
         )
         if (
             not has_just_joined

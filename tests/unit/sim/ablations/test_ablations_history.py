@@ -27,6 +27,7 @@ from logcluster.broker.replication.stream import ReplicaStream
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition, elect
 from logcluster.core.controller.requests import RegisterBroker
+from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import Persist
@@ -92,7 +93,7 @@ def test_epoch_in_lookup_reply() -> None:
 
 
 def make_stream(identity: Any, scope: TaskScope) -> ReplicaStream:
-    identity.new_logs = NewLogs(InlineDisk(), scope)
+    identity.new_logs, identity.image = NewLogs(InlineDisk(), scope), EMPTY
     return ReplicaStream(2, identity=identity, open_channel=lambda _: None, clock=SystemClock(), scope=scope)
 
 
