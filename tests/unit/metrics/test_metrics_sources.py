@@ -59,6 +59,7 @@ def hosting(*partitions: Partition) -> Any:
         partitions=partitions,
         hosted=SimpleNamespace(led=lambda: [item.leadership for item in partitions if item.leadership]),
         failed_replicas={},
+        reporter=SimpleNamespace(refusing_count=lambda: 0),
         sent_copies=SimpleNamespace(copied_bytes=7),
         received_copies=SimpleNamespace(copied_bytes=8),
         flusher=Flusher(InlineDisk(), on_failure=lambda error: None),
