@@ -12,6 +12,7 @@ from support.broker.partitions import SETTINGS, FakeStream, flush, make_log, mak
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.core.replication.producer_state import ProducerStates
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.sim.disk import SimulatedDisk
@@ -67,7 +68,7 @@ async def apply_retention(partition):
     upkeep = ReplicaUpkeep(
         SimpleNamespace(by_id={partition.topic_id_partition: partition}),
         UpkeepSettings(),
-        log_manager=None,
+        log_manager=SimpleNamespace(space=SimpleNamespace(room=DiskSpaceLevel.PLENTY)),
         flusher=None,
         isr_updates=None,
         clock=partition.replica.clock,
