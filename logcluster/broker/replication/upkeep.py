@@ -240,6 +240,10 @@ class ReplicaUpkeep:
             if state.is_recovering:
                 self._isr_updates.request(leadership)
             return
+        if state.has_any_follower_short_of_room():  # it cannot apply retention itself
+            partition = self._hosted.by_id.get(leadership.replica.topic_id_partition)
+            if partition is not None and partition.log.failure is None:
+                self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
         if state.has_outsiders:
             leadership.recheck(now_ms)
         if state.pending is None and state.wants_change(now_ms):

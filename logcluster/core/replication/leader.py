@@ -186,6 +186,10 @@ class LeaderState:
         """Whether the disk of a follower that commits wait for is full, or nearly so."""
         return any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._in_sync_remotes)
 
+    def has_any_follower_short_of_room(self) -> bool:
+        """Whether a follower's disk is short of space, whether it is in sync or not."""
+        return any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._remotes.values())
+
     def has_successor_with_room(self) -> bool:
         """Could another in-sync replica lead and take what this one has no room for?"""
         return any(
