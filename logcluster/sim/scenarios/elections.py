@@ -106,6 +106,7 @@ async def _disk_replaced(stage: Stage) -> None:
     stage.machine(follower).wipe()
     await stage.running(follower)
     stage.crash(leader)
+    await stage.wait_until(lambda: stage.leader_of("orders") != leader, "the leader is fenced")
     await stage.sleep(1_000)
 
 
