@@ -48,15 +48,30 @@ class ClusterTime:
 
     Attributes:
         offset_ms: the cluster time minus the monotonic time.
-        is_established: whether the time has been compared with another node's, or there is no other node.
+        is_established: whether the time has been compared with another node's, or none can be expected.
+        is_confirmed: whether a majority of the machines agreed in the last comparison.
     """
 
     def __init__(self, offset_ms: int, *, now_ms: int, grace_ms: int) -> None:
         self.offset_ms = offset_ms
         self.is_established = False
+        self.is_confirmed = False
+        self._own_offset_ms = self._latest_offset_ms = offset_ms
+        self._started_ms = now_ms
         self._grace_ms = grace_ms
         self._steady_since_ms = now_ms
         self._jump: _Jump | None = None
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether a later clock may be the right one."""
+        return not self.is_confirmed and self._latest_offset_ms > self.offset_ms + TOLERANCE_MS
+
+    def latest_offset_ms(self, own_offset_ms: int) -> int:
+        """The latest of the machines' clocks, including a jump of this node's that has not been compared yet."""
+        if agree(own_offset_ms, self._own_offset_ms):
+            return self._latest_offset_ms if self.is_in_doubt else self.offset_ms
+        return max(own_offset_ms, self._latest_offset_ms)
 
     def offset_of(self, time_ms: int, *, sent_ms: int, received_ms: int) -> int:
         """The offset of a clock that showed `time_ms` at some moment of a round trip.
@@ -74,13 +89,15 @@ class ClusterTime:
         """
         clocks = _clock_per_machine([own, *peers])
         chosen = _majority(clocks)
+        self.is_confirmed = chosen is not None
+        self._own_offset_ms, self._latest_offset_ms = own.wall_offset_ms, max(clocks)
         if chosen is None and not self.is_established and peers:
             chosen = _first_time(clocks, peers)
         if chosen is None:
             chosen = self._unconfirmed(now_ms, clocks, may_jump=len(peers) >= silent_count)
         if chosen is not None:
             self._set(now_ms, own.wall_offset_ms if agree(own.wall_offset_ms, chosen) else chosen)
-        self.is_established |= bool(peers)
+        self.is_established |= bool(peers) or now_ms - self._started_ms >= self._grace_ms
 
     def _unconfirmed(self, now_ms: int, clocks: Sequence[int], *, may_jump: bool) -> int | None:
         """Follow the clock that is closest to the current time. If even that one has jumped, wait."""

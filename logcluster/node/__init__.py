@@ -16,8 +16,8 @@ from typing import Final
 from logcluster.api.node_observer import NodeObserver
 from logcluster.api.node_service import ControllerView
 from logcluster.api.node_status import NodeWarning
+from logcluster.broker.cluster_clock import ClusterTimeClock
 from logcluster.broker.controller.driver import ControllerDriver
-from logcluster.broker.metadata.cluster_clock import ClusterTimeClock
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 
+from logcluster.broker.cluster_clock import is_time_known
 from logcluster.broker.controller.probing import LaneProber
-from logcluster.broker.metadata.cluster_clock import is_time_known
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.broker.metadata.loader import MetadataLoader

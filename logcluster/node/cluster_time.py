@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.api.node_status import NodeWarning
-from logcluster.broker.metadata.cluster_clock import ClockComparison, ClusterTimeClock
+from logcluster.broker.cluster_clock import ClusterTimeClock
+from logcluster.broker.metadata.clock_comparison import ClockComparison
 from logcluster.model.ids import Endpoint
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
@@ -50,7 +51,9 @@ class ClusterTimeKeeper(Component):
             image = controller.committed
         brokers = [broker for _, broker in sorted(image.brokers.items()) if not broker.is_fenced]
         first_of_machines = {broker.machine_name: broker for broker in reversed(brokers)}
-        for broker in (*reversed(first_of_machines.values()), *brokers):
+        # After an outage, the others are all fenced, and their silence keeps this node from trusting itself.
+        fenced = [broker for _, broker in sorted(image.brokers.items()) if broker.is_fenced and broker.host]
+        for broker in (*reversed(first_of_machines.values()), *brokers, *fenced):
             peers.setdefault(broker.broker_id, Endpoint(broker.host, broker.lane_port))
         peers.pop(context.node_id, None)
         return list(peers.values())[:PEERS_MAX]

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.node import cluster_time
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.scenarios import SCENARIOS
@@ -71,3 +72,46 @@ def test_a_segment_without_timestamps_ages_by_the_cluster_time():
         assert stage.replica(0, "orders").log.log_start_offset == 0
 
     play(script, settings={"broker.retention_check_interval_ms": 100})
+
+
+def stamp_error_ms(stage, node):
+    return stamp_ms(stage.machine(node).node.context.clock) - EPOCH_MS - stage.world.now_ms
+
+
+async def restart_all(stage, nodes, skews_ms):
+    stage.crash(*stage.others())
+    for node, skew_ms in skews_ms.items():
+        stage.machine(node).clock.skew_ms = skew_ms
+    await stage.running(*nodes)
+
+
+@pytest.mark.parametrize("wait_ms", [0, 2_000])
+def test_what_is_written_after_the_only_clock_is_corrected_has_the_right_time(wait_ms):
+    async def script(stage):
+        await restart_all(stage, [0], {0: -720 * HOUR_MS})
+        await stage.create_topic("orders", [0], retention_ms=HOUR_MS, message_timestamp_type="LogAppendTime")
+        writer = await stage.writer()
+        stage.machine(0).clock.skew_ms = 0
+        await stage.sleep(wait_ms)
+        await stage.send(writer, "orders")
+        assert error_ms(stage, 0) < -HOUR_MS, "the jump is not accepted yet"
+        await stage.sleep(4_500)
+        assert abs(error_ms(stage, 0)) < 10
+        assert stage.replica(0, "orders").log.log_start_offset == 0
+
+    play(script, brokers=1, settings={"broker.retention_check_interval_ms": 100, "node.clock_jump_grace_ms": 3_000})
+
+
+@pytest.mark.parametrize("skew_ms", [HOUR_MS, -HOUR_MS])
+def test_two_starting_brokers_judge_by_the_earlier_clock_and_stamp_by_the_later(skew_ms):
+    async def script(stage):
+        await restart_all(stage, [0, 1], {0: skew_ms})
+        await stage.wait_until(lambda: all(stage.machine(node).is_active for node in (0, 1)), "both are active")
+        for node in (0, 1):
+            assert abs(error_ms(stage, node) - min(skew_ms, 0)) < 10
+            assert abs(stamp_error_ms(stage, node) - max(skew_ms, 0)) < 10
+        await stage.running(2)
+        await stage.sleep(2_500)
+        assert all(abs(error(stage, node)) < 10 for error in (error_ms, stamp_error_ms) for node in stage.others())
+
+    play(script)

@@ -11,6 +11,7 @@ from logcluster.api.amqp.confirms import Confirms
 from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.errors import AmqpError, precondition_failed
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication
@@ -68,7 +69,7 @@ class Publisher:
 
     def _publish(self, incoming: Incoming) -> Awaitable[None] | None:
         context, exchange = self._context, incoming.exchange
-        now_ms = context.listener.clock.now_ms()
+        now_ms = stamp_ms(context.listener.clock)
         publication = Publication(exchange, incoming.routing_key, incoming.properties, incoming.body, now_ms)
         if (user_id := publication.user_id) is not None and user_id != context.user_name:
             raise precondition_failed(

@@ -14,6 +14,7 @@ from collections import deque
 from heapq import heappop, heappush
 from typing import Any, Final
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.coordinators.environment import Environment
 from logcluster.broker.coordinators.listeners import ShardState
 from logcluster.broker.coordinators.request_batch import RequestBatch, Times
@@ -208,7 +209,8 @@ class ShardLeader:
         if self.state != "active" or self._is_paused:
             return
         clock = self._clock
-        turn = RequestBatch(self, self._codec, Times(now_ms=clock.monotonic_ms(), wall_ms=clock.now_ms()))
+        wall_ms = stamp_ms(clock) if self._coordinator.stamps_ages else clock.now_ms()
+        turn = RequestBatch(self, self._codec, Times(now_ms=clock.monotonic_ms(), wall_ms=wall_ms))
         touched: dict[str, Held[Any]] = {}
         for _ in range(REQUESTS_PER_TURN_MAX):
             if not self._ready:

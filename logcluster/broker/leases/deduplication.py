@@ -10,6 +10,7 @@ import asyncio
 from functools import partial
 from typing import Final
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import find_recent, read_batches
 from logcluster.broker.replication.replica import Replica
@@ -187,7 +188,7 @@ def _digest(record: DecodedRecord) -> bytes | None:
 def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, DecodedRecord]) -> None:
     """Append records in as many batches as the topic's size limit requires, and remember their IDs."""
     replica = leadership.replica
-    wall_ms, size_bytes_max = replica.clock.now_ms(), replica.config.max_message_bytes
+    wall_ms, size_bytes_max = stamp_ms(replica.clock), replica.config.max_message_bytes
     if replica.config.is_compacted and any(record.key is None for record in records.values()):
         raise keyless_record(replica)
     batches: list[tuple[BatchBuilder, list[bytes]]] = []

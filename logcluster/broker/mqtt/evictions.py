@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.forwarding import find_leader
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS
 from logcluster.broker.mqtt.following import LogAccess
@@ -79,7 +80,7 @@ class Evictions:
 
     def finish(self, session: Session, *, publishes_will: bool, expiry_s: int | None) -> None:
         """End a connection that can append nothing more."""
-        wall_ms = self._environment.clock.now_ms()
+        wall_ms = stamp_ms(self._environment.clock)
         self._sessions.disconnect(session, wall_ms, publishes_will=publishes_will, expiry_s=expiry_s)
         if (eviction := self.pending.pop(session, None)) is not None:
             for waiter in eviction.waiters:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.mqtt.dispatching import Start
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.mqtt.shard import SessionShard
@@ -171,7 +172,7 @@ class Listeners:
             probe("mqtt.session.fenced")
             link.end(request.handle, taken_over())
         elif isinstance(request, wire.Publish):
-            sessions.publish(session, request.packet_id, request.message, self._clock.now_ms(), respond)
+            sessions.publish(session, request.packet_id, request.message, stamp_ms(self._clock), respond)
         elif isinstance(request, wire.Release):
             code = (
                 Reason.SUCCESS if sessions.release(session, request.packet_id) else Reason.PACKET_IDENTIFIER_NOT_FOUND

@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import accumulate
 from typing import Final
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
@@ -315,7 +316,7 @@ class DeadLetterCopier:
     async def _letters(self, states: Sequence[QueueRecordState]) -> list[Record]:
         """As many letters as there are states: one whose record is deleted meanwhile has its history alone."""
         found = await self._reader.decode_each([state.offset for state in states], _decode)
-        wall_ms = self._clock.now_ms()
+        wall_ms = stamp_ms(self._clock)
         return [self._letter(state, found.get(state.offset), wall_ms) for state in states]
 
     def _letter(self, state: QueueRecordState, record: DecodedRecord | None, wall_ms: int) -> Record:

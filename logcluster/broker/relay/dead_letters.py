@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final, Protocol, TypeAlias
 
 from logcluster.broker.catalog.ports import Catalog
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.queues.environment import Letters, Receipts
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.relay.light_queue import BROKER_BYTES_MAX, memory_of
@@ -105,7 +106,7 @@ class DeadLetterRouter:
         queue, messages = await self._source(topic_id), []
         for message, reason in letters:
             await self._turns.begin(_cost(message))
-            letter = self._make_letter(_unmarked(message), queue, reason, self._clock.now_ms())
+            letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
             messages.append(_marked_like(message, letter))
         return messages
 
@@ -189,7 +190,7 @@ class DeadLetterRouter:
             self._drop(queue, "no_exchange")
             return message, []
         try:
-            letter = self._make_letter(_unmarked(message), queue, reason, self._clock.now_ms())
+            letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
             routed = view.route(exchange, letter.routing_keys, letter.headers)
         except (ValueError, LogClusterError):
             # Publishers choose the headers. Retrying would block the queue's other letters forever.

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from functools import partial
 from typing import Final, Protocol
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.relay.carriers import (
     Address,
@@ -168,7 +169,7 @@ class Publisher:
         line = self._lines.get(queue_key(queue)) or self._open_line(queue)
         outbox = line.outbox
         before_bytes = outbox.size_bytes
-        wall_ms = self._clock.now_ms()
+        wall_ms = stamp_ms(self._clock)
         try:
             confirmation = outbox.append(message, wall_ms)
             if confirmation is None:

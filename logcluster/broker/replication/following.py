@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.ports import LeaderStream
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replicated_batches import check_replicated
@@ -130,7 +131,7 @@ class Following(Role[int]):
             probe("replication.follower.unused_epoch_dropped")
             # This replica once led an epoch in which it wrote nothing; what comes now was written before it.
             log.leader_epochs.truncate_from_end(log.log_end_offset)
-        wall_ms = replica.clock.now_ms()
+        wall_ms = stamp_ms(replica.clock)
         if headers[0].base_offset < log.log_end_offset:
             producers = replica.producers.encode_snapshot(headers[0].base_offset) if len(replica.producers) else b""
             log.append_across_start(data, headers, now_ms=wall_ms, producers=producers)

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.commit_waiters import CommitWaiters, Notify
 from logcluster.broker.replication.ports import (
     Appended,
@@ -293,7 +294,7 @@ class Leadership(Role[int]):
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
         base_offset = log.log_end_offset
-        wall_ms = clock.now_ms()
+        wall_ms = stamp_ms(clock)
         append_time_ms = wall_ms if replica.stamps_append_time else -1
         data, headers = stamp_all(
             batches, base_offset=base_offset, leader_epoch=self.leader_epoch, log_append_time_ms=append_time_ms
@@ -346,7 +347,7 @@ class Leadership(Role[int]):
         self._take_room(len(data))
         state.check_can_commit()
         try:
-            log.append(data, headers, allow_gap=True, now_ms=clock.now_ms())
+            log.append(data, headers, allow_gap=True, now_ms=stamp_ms(clock))
         except (CorruptLog, DiskFull) as error:
             self._refuse_append(error)
         replica.appended_record_count += sum([header.record_count for header in headers])

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import Appended
@@ -134,7 +135,7 @@ class AppendBatcher:
             self._append(partition, waiting, is_last=not left)
 
     def _append(self, partition: Partition, waiting: Sequence[Waiting], *, is_last: bool = False) -> None:
-        now_ms = self._clock.now_ms()
+        now_ms = stamp_ms(self._clock)
         oldest_ms_min, newest_ms_max = plain_times(partition.replica, now_ms)
         newest_ms_max = min(newest_ms_max, now_ms + AHEAD_WARNING_MS)
         leadership = partition.leadership

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Generic, TypeVar
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
@@ -394,7 +395,7 @@ class ProduceHandler:
             MessageTooLarge, InvalidRecord, InvalidTimestamp: see `BatchBuilder`.
         """
         builder = self._builder(replica)
-        for cost in fill_in_steps(builder, records, now_ms=self._clock.now_ms()):
+        for cost in fill_in_steps(builder, records, now_ms=stamp_ms(self._clock)):
             self._checks.turns.spend(cost)
         return _build(builder, producer)
 
@@ -403,7 +404,7 @@ class ProduceHandler:
         turns = self._checks.turns
         builder = self._builder(replica)
         await turns.next()
-        await run_in_turns(fill_in_steps(builder, records, now_ms=self._clock.now_ms()), turns)
+        await run_in_turns(fill_in_steps(builder, records, now_ms=stamp_ms(self._clock)), turns)
         batch = await self._disk.run(partial(_build, builder, producer))
         return await self._checks.check(batch, self._validate(batch, replica), watch_keys(replica))
 

@@ -84,10 +84,12 @@ class Coordinator(ABC, Generic[AnyEntity, Record]):
     Attributes:
         topic: the internal topic whose partitions are its shards.
         follows_metadata: whether `on_metadata_changed` is called. Each call takes a place in the request queue.
+        stamps_ages: whether requests use `wall_ms` only to start ages. It is then the latest clock in case of doubt.
     """
 
     topic: str
     follows_metadata = True
+    stamps_ages = False
 
     @abstractmethod
     def new_entity(self, key: str) -> AnyEntity:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.metadata.cluster_clock import ClusterTimeClock
+from logcluster.broker.cluster_clock import ClusterTimeClock
 from logcluster.broker.replication.upkeep import ReplicaUpkeep
 from logcluster.core import cluster_time
 from logcluster.node.cluster_time import ClusterTimeKeeper
@@ -56,5 +56,13 @@ ABLATIONS: Final = (
         source="NTP's stepout threshold (RFC 5905)",
         expected=EARLY,
         patch=Patch(Edit(cluster_time.ClusterTime._unconfirmed, "now_ms + grace_ms", "now_ms")),
+    ),
+    Ablation(
+        name="stamps-by-latest-clock",
+        safeguard="while the clocks are in doubt, new data is stamped with the latest of them",
+        promise="P11",
+        source="Spanner's TrueTime (Corbett et al., OSDI 2012)",
+        expected=EARLY,
+        patch=Patch(Edit(ClusterTimeClock.stamp_ms, "if self.time.is_confirmed:", "if True:")),
     ),
 )

@@ -61,6 +61,17 @@ async def _starts_with_wrong_clock(stage: Stage) -> None:
         await stage.sleep(1_500)
 
 
+async def _clock_is_corrected(stage: Stage) -> None:
+    stage.crash(0)
+    stage.machine(0).clock.skew_ms = -12 * HOUR_MS
+    await stage.running(0)
+    await stage.create_topic("orders", [0], retention_ms=HOUR_MS, message_timestamp_type="LogAppendTime")
+    stage.machine(0).clock.skew_ms = 0
+    await stage.send(await stage.writer(), "orders", 3)
+    await stage.sleep(3_000)
+    _expect_records(stage, 0)
+
+
 SCENARIOS: Final = (
     Scenario(
         name="follower-expires-first",
@@ -111,5 +122,15 @@ SCENARIOS: Final = (
         expected=EARLY,
         play=_clock_jumps,
         options=StageOptions(brokers=1, settings=SETTINGS),
+    ),
+    Scenario(
+        name="only-clock-corrected",
+        title="A broker keeps stamping a wrong time after its clock was corrected, and then expires those records",
+        source="Spanner's TrueTime (Corbett et al., OSDI 2012)",
+        safeguard="while the clocks are in doubt, new data is stamped with the latest of them",
+        ablation="stamps-by-latest-clock",
+        expected=EARLY,
+        play=_clock_is_corrected,
+        options=StageOptions(brokers=1, settings={**SETTINGS, "node.clock_jump_grace_ms": 1_000}),
     ),
 )

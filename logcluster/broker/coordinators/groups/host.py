@@ -311,8 +311,8 @@ class LocalGroupHost(Listener):
         for key in await self._runtime.entities(shard):
             self._runtime.post(key, self._sweep)
 
-    def _sweep(self, entity: Group, _now_ms: int, wall_ms: int) -> Result[GroupStateRecord, int]:
-        return self._coordinator.offsets_to_expire(entity, wall_ms)
+    def _sweep(self, entity: Group, _now_ms: int, _stamp_ms: int) -> Result[GroupStateRecord, int]:
+        return self._coordinator.offsets_to_expire(entity, self._clock.now_ms())
 
 
 def _partition(item: CommitItem, topics: Topics) -> TopicIdPartition | None:

@@ -58,6 +58,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
     """
 
     topic = GROUP_TOPIC
+    stamps_ages = True
 
     def __init__(self, settings: GroupSettings, topics: Callable[[], Topics]) -> None:
         self.settings = settings

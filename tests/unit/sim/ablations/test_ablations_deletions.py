@@ -32,3 +32,7 @@ def test_clocks_compared_at_start():
 
 def test_clock_jump_grace():
     proves("clock-jump-grace", passes("only-clock-jumps"))
+
+
+def test_stamps_by_latest_clock():
+    proves("stamps-by-latest-clock", passes("only-clock-corrected"))

@@ -1,4 +1,4 @@
-"""The clock that shows the cluster time, and the task that keeps it right by reading the clocks of other nodes."""
+"""The task that keeps a node's cluster time right by reading the clocks of other nodes."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Final
 
 import grpc
 
+from logcluster.broker.cluster_clock import ClusterTimeClock
 from logcluster.broker.metadata.controller_client import Channels
-from logcluster.core.cluster_time import TOLERANCE_MS, ClusterTime, Reading
+from logcluster.core.cluster_time import TOLERANCE_MS, Reading
 from logcluster.model.ids import Endpoint
-from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.fan_out import together
 from logcluster.runtime.ticks import wait_for_tick
@@ -25,41 +25,6 @@ COMPARE_INTERVAL_MS: Final = 10_000
 TIMEOUT_MS: Final = 2_000
 FIRST_TIMEOUT_MS: Final = 250
 """A starting broker waits no longer for a hung peer if another one has responded."""
-
-
-class ClusterTimeClock:
-    """A `Clock` whose `now_ms` is the cluster time. It shows the machine's wall clock for as long as the two agree.
-
-    Attributes:
-        machine: the machine's own clock.
-    """
-
-    def __init__(self, machine: Clock, *, grace_ms: int) -> None:
-        self.machine = machine
-        now_ms = machine.monotonic_ms()
-        self.time = ClusterTime(machine.now_ms() - now_ms, now_ms=now_ms, grace_ms=grace_ms)
-        # Bound directly, because these are called for every request.
-        self.monotonic_ms = machine.monotonic_ms
-        self.sleep_ms = machine.sleep_ms
-
-    def now_ms(self) -> int:
-        wall_ms, cluster_ms = self.machine.now_ms(), self.monotonic_ms() + self.time.offset_ms
-        return wall_ms if -TOLERANCE_MS <= wall_ms - cluster_ms <= TOLERANCE_MS else cluster_ms
-
-    @property
-    def skew_ms(self) -> int:
-        """How far the machine's clock is ahead of the cluster time."""
-        return self.machine.now_ms() - self.monotonic_ms() - self.time.offset_ms
-
-    @property
-    def is_skewed(self) -> bool:
-        """Whether the machine's clock is being ignored."""
-        return abs(self.skew_ms) > TOLERANCE_MS
-
-
-def is_time_known(clock: Clock) -> bool:
-    """Whether a node's clock has been compared with others, or need not be."""
-    return not isinstance(clock, ClusterTimeClock) or clock.time.is_established
 
 
 class ClockComparison:
@@ -96,8 +61,8 @@ class ClockComparison:
         clock = self._clock
         while True:
             await wait_for_tick(clock, CHECK_INTERVAL_MS)
-            is_due = clock.is_skewed or not clock.time.is_established or clock.monotonic_ms() >= self._next_ms
-            if is_due and is_member():
+            is_unsure = clock.is_skewed or clock.time.is_in_doubt or not clock.time.is_established
+            if (is_unsure or clock.monotonic_ms() >= self._next_ms) and is_member():
                 await self.compare()
 
     async def establish(self) -> None:

@@ -1,0 +1,57 @@
+"""The clock that shows the cluster time. `metadata/clock_comparison.py` keeps it right."""
+
+from __future__ import annotations
+
+from logcluster.core.cluster_time import TOLERANCE_MS, ClusterTime
+from logcluster.runtime.clock import Clock
+
+
+class ClusterTimeClock:
+    """A `Clock` whose `now_ms` is the cluster time. It shows the machine's wall clock for as long as the two agree.
+
+    Attributes:
+        machine: the machine's own clock.
+    """
+
+    def __init__(self, machine: Clock, *, grace_ms: int) -> None:
+        self.machine = machine
+        now_ms = machine.monotonic_ms()
+        self.time = ClusterTime(machine.now_ms() - now_ms, now_ms=now_ms, grace_ms=grace_ms)
+        # Bound directly, because these are called for every request.
+        self.monotonic_ms = machine.monotonic_ms
+        self.sleep_ms = machine.sleep_ms
+
+    def now_ms(self) -> int:
+        wall_ms, cluster_ms = self.machine.now_ms(), self.monotonic_ms() + self.time.offset_ms
+        return wall_ms if -TOLERANCE_MS <= wall_ms - cluster_ms <= TOLERANCE_MS else cluster_ms
+
+    def stamp_ms(self) -> int:
+        """See the function of this name."""
+        if self.time.is_confirmed:
+            return self.now_ms()
+        now_ms = self.monotonic_ms()
+        latest_offset_ms = self.time.latest_offset_ms(self.machine.now_ms() - now_ms)
+        return now_ms + latest_offset_ms if latest_offset_ms > self.time.offset_ms else self.now_ms()
+
+    @property
+    def skew_ms(self) -> int:
+        """How far the machine's clock is ahead of the cluster time."""
+        return self.machine.now_ms() - self.monotonic_ms() - self.time.offset_ms
+
+    @property
+    def is_skewed(self) -> bool:
+        """Whether the machine's clock is being ignored."""
+        return abs(self.skew_ms) > TOLERANCE_MS
+
+
+def stamp_ms(clock: Clock) -> int:
+    """The time from which new data counts its age. While the clocks are in doubt, that is the latest of them.
+
+    An early stamp would expire the data as soon as the cluster time is corrected.
+    """
+    return clock.stamp_ms() if isinstance(clock, ClusterTimeClock) else clock.now_ms()
+
+
+def is_time_known(clock: Clock) -> bool:
+    """Whether a node's clock has been compared with others, or need not be."""
+    return not isinstance(clock, ClusterTimeClock) or clock.time.is_established
