@@ -96,7 +96,7 @@ def _proposes(stage: Stage, leader: int) -> bool:
 
 
 async def _disk_replaced(stage: Stage) -> None:
-    leader, follower = stage.others(stage.controller())
+    leader, follower, *_ = stage.others(stage.controller())
     await stage.create_topic("orders", [leader, follower])
     writer = await stage.writer()
     await stage.send(writer, "orders", 5)
@@ -190,7 +190,7 @@ SCENARIOS: Final = (
         ablation="lost-disk-detection",
         expected=frozenset({"lost-write"}),
         play=_disk_replaced,
-        options=StageOptions().trusting(),
+        options=StageOptions(brokers=5).trusting(),  # the quorum outlasts the loss of both replicas
     ),
     Scenario(
         name="unclean-election",
