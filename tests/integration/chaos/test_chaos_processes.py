@@ -257,8 +257,11 @@ async def test_a_wall_clock_jumps_also_for_the_next_process(cluster: Cluster) ->
     topic = await cluster.topic(leader=1, message_timestamp_type="LogAppendTime")
     now_ms = round(time.time() * 1000)
     await target.jump_clock(1, by_ms=HOUR_MS)
-    (ack,) = await cluster.send(topic, b"from the future")
-    assert ack.timestamp_ms - now_ms == pytest.approx(HOUR_MS, abs=60_000)
+    async with asyncio.timeout(60):
+        while "clock_skewed" not in target.log_path(1).read_text():
+            await asyncio.sleep(0.1)
+    (ack,) = await cluster.send(topic, b"stamped with the cluster time")
+    assert ack.timestamp_ms - now_ms == pytest.approx(0, abs=HOUR_MS / 2)
     await target.kill(1)
     await target.start_broker(1)
     assert (await target.status(1))["now_ms"] - now_ms == pytest.approx(HOUR_MS, abs=60_000)
