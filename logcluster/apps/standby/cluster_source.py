@@ -15,6 +15,7 @@ from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
 from logcluster.apps.backup.state.definitions import save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
+from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import read_head, read_removals
 from logcluster.apps.standby.source import EXCLUDE_HINT, Fetched, SourceCut, SourcePartition, Wanted
 from logcluster.apps.standby.topics import alter_topic
@@ -127,6 +128,14 @@ class ClusterSource:
             if head is not None and head.source_id == cluster_id and not head.is_following:
                 return await read_removals(self._client, head)
         return ()
+
+    async def switched_from(self, cluster_id: str) -> Mapping[str, Link]:
+        """See `Source.switched_from`. After a forced promotion, that cluster may have the only copy of some records."""
+        with suppress(TopicAuthorizationFailed):
+            head = await read_head(self._client)
+            if head is not None and head.source_id == cluster_id and head.stage == "promoted" and head.is_planned:
+                return head.links
+        return {}
 
     async def hold(self, offsets: Mapping[SourcePartition, int]) -> None:
         """See `Source.hold`."""

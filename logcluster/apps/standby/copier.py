@@ -249,7 +249,7 @@ class Copier:
         missing = {
             name: bytes.fromhex(topic_id)
             for name, topic_id in followed.items()
-            if topic_id not in present and not matches(name, self._recopy.patterns)
+            if topic_id and topic_id not in present and not matches(name, self._recopy.patterns)
         }
         if missing:
             await self._source.confirm_deleted(missing, are_all=len(missing) == len(followed))

@@ -18,6 +18,7 @@ from logcluster.apps.standby.preflight import check_first_follow
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.topics import survey
 from logcluster.apps.standby.values import FollowOptions, Problem, ProblemKind, Status
+from logcluster.apps.standby.way_back import first_links
 from logcluster.client.client import Client
 from logcluster.model import errors
 from logcluster.model.errors import InvalidRequest, LogClusterError, StandbyDiverged, StandbyFenced, StandbyRefused
@@ -90,6 +91,8 @@ async def follow(
         )
     newest = await read_head(client)
     is_demoted = bool(patterns) or await _is_demoted(client, newest, source_id)
+    is_first = newest is None or newest.stage == "promoted"
+    links = await first_links(client, source, source_id, chosen) if is_first else {}
 
     def start(head: Head | None) -> Head:
         check_may_follow(head, source_id, clock.now_ms())
@@ -101,10 +104,10 @@ async def follow(
             )
         if head is None or head.stage == "promoted":
             owned = head.owned if head is not None and head.source_id == source_id else ()
-            return Head(source_id=source_id, options=chosen, owned=owned)
+            return Head(source_id=source_id, options=chosen, links=links, owned=owned)
         return replace(head, source_id=source_id, stage="following", options=chosen, problem=None)
 
-    if newest is None or newest.stage == "promoted":
+    if is_first:
         await check_first_follow(client, source, start(newest), Recopy(patterns), is_new=newest is None, once=once)
     async with claim_journal(client, start) as journal:
         follower = Follower(client, source, journal, recopy=patterns, on_status=on_status)

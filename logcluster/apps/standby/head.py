@@ -27,6 +27,7 @@ class Link(NamedTuple):
     """Says which topic of the source a topic of the standby copies. The IDs are in hexadecimal."""
 
     source_id: str
+    """Empty if it is unknown."""
     standby_id: str
     divergence: str = ""
     """Why the copy cannot be continued."""

@@ -86,11 +86,12 @@ def plan_topics(
     source_names = {topic.name for topic in topics}
     copies = [name for name, one in remaining.items() if one.standby_source == head.source_id]
     unproved = [name for name in copies if head.options.selects(name) and not recopy.allows(name)]
-    if unproved and not links and source_names.isdisjoint(copies):
+    known = {name: link.source_id for name, link in links.items() if link.source_id}
+    if unproved and not known and source_names.isdisjoint(copies):
         raise vanished(unproved)  # without links, the source cannot be asked whether it deleted them
     for name, one in list(remaining.items()):
-        # A demoted primary has no links yet, and a follower may have died before it could record one.
-        is_in_source = links[name].source_id in source_ids if name in links else name in source_names
+        # A demoted primary may lack links, and a follower may have died before it could record one.
+        is_in_source = known[name] in source_ids if name in known else name in source_names
         if one.standby_source == head.source_id and head.options.selects(name) and not is_in_source:
             dropped[name] = remaining.pop(name).topic_id
             links.pop(name, None)
@@ -98,7 +99,7 @@ def plan_topics(
     recopied: dict[str, str] = {}
     for topic in topics:
         name = topic.name
-        if topic.standby_source.startswith(own_id) and name not in head.links:
+        if topic.standby_source.startswith(own_id) and not (name in head.links and head.links[name].source_id):
             raise StandbyRefused(
                 f"the source is a standby of this cluster: its topic {name!r} is a copy",
                 hint="the global --bootstrap or --profile names the standby, and --source the primary; to reverse "

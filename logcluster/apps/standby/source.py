@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, Protocol
 from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import WriteSection, describe_cut, encode_pairs
+from logcluster.apps.standby.head import Link
 from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError
@@ -99,6 +100,9 @@ class Source(Protocol):
 
     async def copied_from(self, cluster_id: str) -> Sequence[MetadataRecord]:
         """Return the rights and settings that the source copied as that cluster's standby, in the form of removals."""
+
+    async def switched_from(self, cluster_id: str) -> Mapping[str, Link]:
+        """Return the source's links if a planned promotion has made it that cluster's successor."""
 
     async def hold(self, offsets: Mapping[SourcePartition, int]) -> None:
         """Ask the source, if it can, to keep the records from these offsets on for a minute. It never raises."""

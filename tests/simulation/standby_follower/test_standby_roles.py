@@ -13,9 +13,11 @@ from logcluster.model import errors
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 
 
-async def switched(east, west):
+async def switched(east, west, *, is_emptied=False):
     await east.admin.create_topic("orders", partitions=1)
     await send(east.client, "orders", [b"a"])
+    if is_emptied:
+        await east.admin.delete_records({("orders", 0): 1})
     await west.follow_once(east)
     await west.promote(east)
 
@@ -240,4 +242,53 @@ def test_a_source_that_cannot_be_reached_at_the_start_leaves_no_request_in_doubt
         assert "waiting_for" in refusal.value.facts
 
     monkeypatch.setattr(ClusterSource, "cluster_id", AsyncMock(side_effect=errors.Disconnected("down")))
+    play(script)
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_the_way_back_copies_a_topic_that_was_created_again_from_its_start(is_emptied):
+    async def script(east, west):
+        await switched(east, west, is_emptied=is_emptied)
+        await west.admin.delete_topic("orders")
+        await west.admin.create_topic("orders", partitions=1)
+        for value in (b"b", b"c"):
+            await send(west.client, "orders", [value])
+        await east.follow_once(west)
+        await east.promote(west)
+        assert await east.committed("orders") == [b"b", b"c"]
+
+    play(script)
+
+
+@pytest.mark.parametrize("has_journal", [False, True])
+def test_the_way_back_continues_an_emptied_log_only_if_the_source_recorded_it_as_its_original(has_journal):
+    async def script(east, west):
+        await switched(east, west, is_emptied=True)
+        await send(west.client, "orders", [b"b"])
+        topic_id = (await east.admin.list_topics())["orders"].topic_id
+        if not has_journal:
+            await west.admin.delete_topic("__standby_journal")
+            with pytest.raises(errors.StandbyDiverged, match="no record to compare"):
+                await east.follow_once(west)
+        await east.follow_once(west, recopy=["orders"])
+        assert await east.committed("orders") == [b"b"]
+        assert ((await east.admin.list_topics())["orders"].topic_id == topic_id) == has_journal
+
+    play(script)
+
+
+def test_the_way_back_from_a_forced_promotion_keeps_records_that_only_the_old_primary_has():
+    async def script(east, west):
+        await east.admin.create_topic("orders", partitions=1)
+        await west.follow_once(east)
+        await send(east.client, "orders", [b"a"])
+        await east.admin.alter_topic("orders", {"standby.source": "west"})  # as an abandoned switch leaves it
+        await west.promote()
+        await west.admin.delete_topic("orders")
+        await west.admin.create_topic("orders", partitions=1)
+        await send(west.client, "orders", [b"b"])
+        with pytest.raises(errors.StandbyDiverged):
+            await east.follow_once(west)
+        assert await east.committed("orders") == [b"a"]
+
     play(script)

@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 from logcluster.apps.backup.cut import CutPartition, CutTopic
 from logcluster.apps.backup.state.sections import WriteSection
+from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.kafka.cluster import EARLIEST, LATEST, GroupOffset, KafkaCluster, KafkaTopic
 from logcluster.apps.standby.kafka.reading import BatchReader
 from logcluster.apps.standby.kafka.settings import TranslatedSettings, translate_settings
@@ -66,6 +67,10 @@ class KafkaSource:
     async def copied_from(self, cluster_id: str) -> Sequence[MetadataRecord]:
         """Nothing: Kafka is never a standby."""
         return ()
+
+    async def switched_from(self, cluster_id: str) -> Mapping[str, Link]:
+        """Nothing: Kafka is never promoted."""
+        return {}
 
     async def hold(self, offsets: Mapping[SourcePartition, int]) -> None:
         """Kafka cannot postpone a deletion."""
