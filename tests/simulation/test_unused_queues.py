@@ -241,3 +241,19 @@ def test_a_queue_with_a_message_that_is_not_ready_is_not_empty(message):
             assert message in raised.value.hint
 
     play(script, brokers=2 if message == "delayed" else 1)
+
+
+@pytest.mark.parametrize("kind", [{"x_expires": 1_000}, {"is_auto_delete": True}], ids=["expiring", "auto-delete"])
+def test_a_queue_is_kept_while_it_is_read_only_and_for_the_grace_period_afterwards(kind):
+    async def script(scene):
+        await scene.declare(**kind)
+        consumer = await scene.consume(scene.others[0])
+        await scene.client.admin.alter_topic(scene.queue.topic, {"standby.source": "west"})
+        scene.world.nodes[consumer.node_id].crash()
+        await scene.world.sleep_ms(GRACE_MS + 3_000)
+        await scene.client.admin.alter_topic(scene.queue.topic, unset=["standby.source"])
+        await scene.world.sleep_ms(GRACE_MS - 500)
+        assert scene.exists(scene.leader)
+        await until_deleted(scene, scene.leader, 2_000)
+
+    play(script)

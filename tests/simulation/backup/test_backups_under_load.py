@@ -256,7 +256,7 @@ def test_a_restore_does_not_replace_what_other_state_depends_on(monkeypatch):
     play(script)
 
 
-def test_a_queue_expires_only_after_its_restore(monkeypatch):
+def test_a_queue_expires_only_after_its_restore_and_the_grace_period(monkeypatch):
     store = MemoryStore()
 
     async def source(world, client):
@@ -266,9 +266,9 @@ def test_a_queue_expires_only_after_its_restore(monkeypatch):
 
     async def target(world, client):
         await restore_backup(client, store)
-        await world.sleep_ms(200)
-        assert await values_of(client, "amqp.mail") == JOBS
         await world.sleep_ms(5_000)
+        assert await values_of(client, "amqp.mail") == JOBS
+        await world.sleep_ms(2_000)
         assert await client.admin.list_topics() == {}
 
     async def late(targets):
@@ -278,4 +278,4 @@ def test_a_queue_expires_only_after_its_restore(monkeypatch):
     play(source)
     open_topics = Targets.open
     monkeypatch.setattr(Targets, "open", late)
-    play(target, seed=2)
+    play(target, seed=2, settings={"queues.failure_grace_ms": 6_000})

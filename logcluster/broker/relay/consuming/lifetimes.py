@@ -2,6 +2,7 @@
 
 A failure can make a queue look unused. It puts the queue in doubt, and a queue in doubt is not deleted. The doubt ends
 after `queues.failure_grace_ms`, or when the last consumer leaves by itself and no broker can have another.
+A queue is also in doubt while a restore or a standby keeps clients from its topic, and the grace period follows that.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Final
 
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.core.metadata.image import MetadataDelta
+from logcluster.core.metadata.standby_topics import standby_source_of
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import NamedQueue
 
@@ -48,6 +50,8 @@ class Lifetimes:
         self._environment = environment
         self._check = check
         self._lifetimes: dict[TopicId, _Lifetime] = {}
+        self._closed: set[TopicId] = set()
+        """The topics that were seen closed. The catalog may report a queue only after its topic has opened."""
         self._checks: list[tuple[int, TopicId]] = []
         """A heap. An entry counts only if its time is the queue's `check_ms`."""
         self._timer: asyncio.TimerHandle | None = None
@@ -59,6 +63,7 @@ class Lifetimes:
         if queue.topic_id is not None and (queue.is_auto_delete or queue.options.expires_ms is not None):
             self._lifetimes[queue.topic_id] = _Lifetime(queue)
             self._follow(queue.topic_id)
+            self._follow_closing(queue.topic_id)
 
     def remove(self, topic_id: TopicId) -> None:
         """Forget a deleted queue."""
@@ -72,6 +77,9 @@ class Lifetimes:
 
     def on_metadata(self, delta: MetadataDelta) -> None:
         """Start the time of the queues that this broker has become the leader of, and note fenced brokers."""
+        for topic_id in (*(topic.topic_id for topic in delta.created_topics), *delta.config_changed_topic_ids):
+            self._follow_closing(topic_id)
+        self._closed.difference_update(topic.topic_id for topic in delta.removed_topics)
         if self._lifetimes:
             brokers = self._environment.loader.image.brokers
             if any(broker_id in brokers and brokers[broker_id].is_fenced for broker_id in delta.changed_broker_ids):
@@ -93,6 +101,14 @@ class Lifetimes:
             self.use(topic_id)
             if partition.leader_epoch:
                 self.doubt(topic_id)
+
+    def _follow_closing(self, topic_id: TopicId) -> None:
+        if self._is_closed(topic_id):
+            self._closed.add(topic_id)
+        elif topic_id in self._closed and topic_id in self._lifetimes:
+            self._closed.remove(topic_id)
+            self.use(topic_id)
+            self.doubt(topic_id)
 
     def on_worker_left(self, group: str, is_lost: bool) -> None:
         """The session of a native or Kafka worker has ended. A queue's group has the name of its topic."""
@@ -116,7 +132,7 @@ class Lifetimes:
 
     def is_in_doubt(self, topic_id: TopicId) -> bool:
         """Return whether a queue must be kept even if it looks unused. If so, check it again when that ends."""
-        if self._environment.may_be_fenced():
+        if self._environment.may_be_fenced() or self._is_closed(topic_id):
             self.doubt(topic_id)
         lifetime = self._lifetimes.get(topic_id)
         if lifetime is None or lifetime.doubt_until_ms is None:
@@ -158,7 +174,7 @@ class Lifetimes:
 
     def _is_closed(self, topic_id: TopicId) -> bool:
         topic = self._environment.loader.image.topics.get(topic_id)
-        return topic is not None and bool(topic.config.get("restore.id"))
+        return topic is not None and bool(topic.config.get("restore.id") or standby_source_of(topic))
 
     def _is_current(self, check_ms: int, topic_id: TopicId) -> bool:
         return topic_id in self._lifetimes and self._lifetimes[topic_id].check_ms == check_ms
@@ -184,10 +200,7 @@ class Lifetimes:
                 lifetime = self._lifetimes[topic_id]
                 assert lifetime.leader_epoch is not None
                 lifetime.check_ms = None
-                if self._is_closed(topic_id):  # nobody can use it yet
-                    self.use(topic_id)
-                    self.check_in(topic_id, RETRY_MS)
-                else:
+                if not self._is_closed(topic_id):  # opening it schedules the next check
                     self._check(topic_id, lifetime.leader_epoch)
                 count += 1
         if self._checks:
