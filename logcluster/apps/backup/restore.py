@@ -13,9 +13,10 @@ from typing import Final
 from logcluster.apps.backup.appending import PartitionAppender, Writer, restored_range
 from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
+from logcluster.apps.backup.letter_routes import check_letter_routes
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest, known_losses
 from logcluster.apps.backup.progress import Meter, OnProgress
-from logcluster.apps.backup.selection import choose_backup, older_backups_with_records, topic_names
+from logcluster.apps.backup.selection import choose_backup, has_records, older_backups_with_records, topic_names
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt, sections
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import as_plain_topic, read_definitions, restore_definitions
@@ -87,7 +88,7 @@ async def restore_backup(
     Raises:
         NotFound: There is no such backup.
         BackupDamaged: A file is missing or damaged. All files are checked before anything is written.
-        BackupRefused: The target is not empty. Nothing was written.
+        BackupRefused: The target is not empty, or lacks the dead-letter route of a selected queue. Nothing was written.
         RequestTimedOut: A partition was unavailable.
     """
     selected = topic_names(topics)
@@ -240,7 +241,11 @@ class _Restore:
             return Definitions()
         saved = await read_definitions(self._read_section)
         names = self._unrenamed(targets, {queue.topic for queue in saved.queues}, "AMQP")
-        return with_topics(saved, names, with_all_exchanges=is_whole_cluster)
+        restored = with_topics(saved, names, with_all_exchanges=is_whole_cluster)
+        if not is_whole_cluster:
+            filled = {target.name for target in targets if has_records(target.source)}
+            self._warnings += await check_letter_routes(self._client.admin.routing, saved, restored, filled)
+        return restored
 
     async def _cloud_queues(self, targets: list[Target]) -> dict[str, CloudQueueDefinition]:
         """The cloud queues that belong to the targets, by topic."""
@@ -341,11 +346,14 @@ class _Restore:
     async def _note_retention(self) -> None:
         now_ms = self._client._open().clock.now_ms()
         expiring: list[str] = []
+        overdue: list[str] = []
 
         async def look(name: str) -> None:
             config = await self._client.admin.describe_config(name)
-            retention_ms = int(config["retention.ms"].value)
-            if "delete" in config["cleanup.policy"].value and 0 <= retention_ms < now_ms - self._oldest_ms[name]:
+            age_ms = now_ms - self._oldest_ms[name]
+            if 0 <= int(config["queue.message.ttl.ms"].value) < age_ms:
+                overdue.append(name)
+            if "delete" in config["cleanup.policy"].value and 0 <= int(config["retention.ms"].value) < age_ms:
                 expiring.append(name)
 
         await for_each(self._oldest_ms, look, count_max=CALLS_MAX)
@@ -354,6 +362,12 @@ class _Restore:
             self._warnings.append(
                 f"retention will soon delete records that are older than retention.ms: {names}; to keep them, run "
                 f"`logcluster topic alter {min(expiring)} -c retention.ms=-1` now"
+            )
+        if overdue:
+            self._warnings.append(
+                f"messages that are older than their queue's time to live or SQS retention period expire at once: "
+                f"{_listed(sorted(overdue))}; to read them, restore a plain copy with "
+                f"`--topic {min(overdue)}=NEW_NAME -c retention.ms=-1`"
             )
 
 

@@ -69,16 +69,17 @@ async def choose_backup(
 
 async def older_backups_with_records(archive: Archive, chosen: Manifest, topics: tuple[str, ...]) -> dict[str, str]:
     """For each of `topics` that is empty in the chosen backup, the newest older backup in which it is not."""
-    empty = {topic.name for topic in chosen.topics if topic.name in topics and not _has_records(topic)}
+    empty = {topic.name for topic in chosen.topics if topic.name in topics and not has_records(topic)}
     found: dict[str, str] = {}
     for backup_id in reversed(await archive.backup_ids() if empty else []):
         if backup_id < chosen.facts.backup_id and len(found) < len(empty):
             with suppress(BackupDamaged, BackupRefused):
                 for topic in (await archive.manifest(backup_id)).topics:
-                    if topic.name in empty and _has_records(topic):
+                    if topic.name in empty and has_records(topic):
                         found.setdefault(topic.name, backup_id)
     return found
 
 
-def _has_records(topic: StoredTopic) -> bool:
+def has_records(topic: StoredTopic) -> bool:
+    """Whether any partition of a stored topic is not empty."""
     return any(partition.end_offset > partition.start_offset for partition in topic.partitions)
