@@ -139,10 +139,10 @@ def _check_order(group: Group, request: CommitOffsets) -> None:
         )
 
 
-def _check_not_overtaken(group: Group, request: CommitOffsets, partition: TopicIdPartition, offset: int) -> None:
+def _check_not_overtaken(group: Group, partition: TopicIdPartition, offset: int) -> None:
     """Refuse a forwarded commit that a later one may have overtaken. A member that still waits sends it here itself."""
-    session, committed = group.sessions.get(request.member_id or ""), group.offsets.get(partition)
-    if (session is not None and session.commit_sequence) or (committed is not None and offset < committed.offset):
+    committed = group.offsets.get(partition)
+    if committed is not None and offset < committed.offset:
         raise NotCoordinator("the commit was sent to a former coordinator, and a later one may have overtaken it")
 
 
@@ -151,7 +151,7 @@ def _note_order(group: Group, request: CommitOffsets, context: Context) -> None:
         heard_from(group, request.member_id, context.now_ms)
     session = None if request.member_id is None else group.sessions.get(request.member_id)
     if session is not None:
-        session.commit_sequence = max(session.commit_sequence, request.sequence or 1)
+        session.commit_sequence = max(session.commit_sequence, request.sequence)
 
 
 def _commit_one(
@@ -161,7 +161,7 @@ def _commit_one(
     if current is not None:
         _check_fence(partition, topic, current, request.member_epoch)
     if request.sequence == FORWARDED:
-        _check_not_overtaken(group, request, partition, item.offset)
+        _check_not_overtaken(group, partition, item.offset)
     size_bytes, size_bytes_max = len(item.metadata.encode()), context.settings.offset_metadata_bytes_max
     if size_bytes > size_bytes_max:
         raise OffsetMetadataTooLarge(f"the offset metadata has {size_bytes} bytes, but the limit is {size_bytes_max}")

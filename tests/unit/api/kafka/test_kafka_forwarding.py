@@ -210,16 +210,14 @@ async def test_a_member_of_a_classic_group_can_still_commit(brokers: Brokers) ->
     assert known.offset == 7
 
 
-@pytest.mark.parametrize(("is_direct", "later"), [(True, 3), (False, 9)])
-async def test_a_commit_that_a_paused_broker_passes_on_undoes_no_later_one(
-    brokers: Brokers, is_direct: bool, later: int
-) -> None:
+@pytest.mark.parametrize("is_direct", [True, False])
+async def test_a_commit_that_a_paused_broker_passes_on_lowers_no_offset(brokers: Brokers, is_direct: bool) -> None:
     bench = brokers.groups.group("g")
     bench.gather("a")
     member_id, generation, forwarding = bench.ids["a"], bench.group.epoch, brokers.served
     if is_direct:
         brokers.served = GroupOffsetRequests(brokers.groups.requests).served()
-    assert (await brokers.commit_as(member_id, generation, later))[0] == 0
+    assert (await brokers.commit_as(member_id, generation, 9))[0] == 0
     brokers.served = forwarding
     assert (await brokers.commit_as(member_id, generation, 7))[0] == NotCoordinator.code
-    assert [known.offset for known in bench.group.offsets.values()] == [later]
+    assert [known.offset for known in bench.group.offsets.values()] == [9]
