@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.core.cluster_time import TOLERANCE_MS, ClusterTime
+from logcluster.core.cluster_time import NO_GAP, TOLERANCE_MS, ClusterTime
 from logcluster.runtime.clock import Clock
 
 
@@ -29,9 +29,9 @@ class ClusterTimeClock:
         """See the function of this name."""
         if self.time.is_confirmed:
             return self.now_ms()
-        now_ms = self.monotonic_ms()
-        latest_offset_ms = self.time.latest_offset_ms(self.machine.now_ms() - now_ms)
-        return now_ms + latest_offset_ms if latest_offset_ms > self.time.offset_ms else self.now_ms()
+        wall_ms, now_ms = self.machine.now_ms(), self.monotonic_ms()
+        latest_ms = now_ms + self.time.latest_offset_ms(wall_ms - now_ms)
+        return wall_ms if -TOLERANCE_MS <= wall_ms - latest_ms <= TOLERANCE_MS else latest_ms
 
     @property
     def skew_ms(self) -> int:
@@ -52,6 +52,18 @@ def stamp_ms(clock: Clock) -> int:
     return clock.stamp_ms() if isinstance(clock, ClusterTimeClock) else clock.now_ms()
 
 
-def is_time_known(clock: Clock) -> bool:
-    """Whether a node's clock has been compared with others, or need not be."""
-    return not isinstance(clock, ClusterTimeClock) or clock.time.is_established
+def time_gap(clock: Clock) -> range:
+    """The expiry times that do not count as passed yet; see `ClusterTime.gap`."""
+    return clock.time.gap if isinstance(clock, ClusterTimeClock) else NO_GAP
+
+
+def expiry_ms(clock: Clock) -> int:
+    """The time by which periodic clean-ups judge ages. It stays before the gap until the time is established."""
+    gap, now_ms = time_gap(clock), clock.now_ms()
+    return min(gap.start, now_ms) if gap else now_ms
+
+
+def safe_retention_ms(clock: Clock, retention_ms: int | None) -> int | None:
+    """A retention that deletes, by `now_ms`, only what has expired by `expiry_ms`."""
+    gap = time_gap(clock)
+    return retention_ms + max(0, clock.now_ms() - gap.start) if gap and retention_ms is not None else retention_ms

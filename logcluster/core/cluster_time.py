@@ -14,6 +14,7 @@ TOLERANCE_MS: Final = 1_000
 """Clocks that differ by no more than this agree."""
 GRACE_MS_MIN: Final = 240_000
 """The shortest time for which an unconfirmed jump is ignored, unless the configured grace period is shorter."""
+NO_GAP: Final = range(0)
 
 
 class Reading(NamedTuple):
@@ -48,19 +49,33 @@ class ClusterTime:
 
     Attributes:
         offset_ms: the cluster time minus the monotonic time.
-        is_established: whether the time has been compared with another node's, or none can be expected.
+        gap: the times that have passed since the node last ran only if its clock is right. Data that expires at such
+            a time is kept. It is `NO_GAP` once the time is established.
         is_confirmed: whether a majority of the machines agreed in the last comparison.
     """
 
     def __init__(self, offset_ms: int, *, now_ms: int, grace_ms: int) -> None:
         self.offset_ms = offset_ms
-        self.is_established = False
+        self.gap = range(1, now_ms + offset_ms + 1)
         self.is_confirmed = False
-        self._own_offset_ms = self._latest_offset_ms = offset_ms
+        self._own_offset_ms = self._latest_offset_ms = self._recorded_offset_ms = offset_ms
         self._started_ms = now_ms
         self._grace_ms = grace_ms
         self._steady_since_ms = now_ms
         self._jump: _Jump | None = None
+        self._has_jumped_at_start = False
+
+    def resume(self, recorded_ms: int) -> None:
+        """Take the last cluster time of the node's previous run. Call it before the first comparison."""
+        offset_ms = recorded_ms - self._started_ms
+        self.gap = range(recorded_ms + GRACE_MS_MIN, self.gap.stop)
+        self._has_jumped_at_start = abs(offset_ms - self.offset_ms) > self._grace_ms
+        self._latest_offset_ms = self._recorded_offset_ms = max(offset_ms, self.offset_ms)
+
+    @property
+    def is_established(self) -> bool:
+        """Whether there is reason to believe the time, or to stop waiting for one."""
+        return self.gap is NO_GAP
 
     @property
     def is_in_doubt(self) -> bool:
@@ -71,7 +86,7 @@ class ClusterTime:
         """The latest of the machines' clocks, including a jump of this node's that has not been compared yet."""
         if agree(own_offset_ms, self._own_offset_ms):
             return self._latest_offset_ms if self.is_in_doubt else self.offset_ms
-        return max(own_offset_ms, self._latest_offset_ms)
+        return max(own_offset_ms, self._latest_offset_ms, self.offset_ms)
 
     def offset_of(self, time_ms: int, *, sent_ms: int, received_ms: int) -> int:
         """The offset of a clock that showed `time_ms` at some moment of a round trip.
@@ -80,24 +95,32 @@ class ClusterTime:
         """
         return min(max(self.offset_ms, time_ms - received_ms), time_ms - sent_ms)
 
-    def compare(self, now_ms: int, own: Reading, peers: Sequence[Reading], *, silent_count: int = 0) -> None:
+    def compare(
+        self, now_ms: int, own: Reading, peers: Sequence[Reading], *, silent_count: int = 0, old_count: int = 0
+    ) -> None:
         """Update the time from one round of readings.
 
         Args:
             now_ms: the monotonic time.
             silent_count: the number of nodes that were asked and did not respond.
+            old_count: the number of nodes before 0.14.0, which respond without their clocks.
         """
-        clocks = _clock_per_machine([own, *peers])
+        own_offset_ms, clocks = own.wall_offset_ms, _clock_per_machine([own, *peers])
         chosen = _majority(clocks)
         self.is_confirmed = chosen is not None
-        self._own_offset_ms, self._latest_offset_ms = own.wall_offset_ms, max(clocks)
-        if chosen is None and not self.is_established and peers:
+        has_witness = any(peer.machine != own.machine or peer.cluster_offset_ms is not None for peer in peers)
+        if chosen is None and not self.is_established and has_witness:
             chosen = _first_time(clocks, peers)
         if chosen is None:
             chosen = self._unconfirmed(now_ms, clocks, may_jump=len(peers) >= silent_count)
         if chosen is not None:
-            self._set(now_ms, own.wall_offset_ms if agree(own.wall_offset_ms, chosen) else chosen)
-        self.is_established |= bool(peers) or now_ms - self._started_ms >= self._grace_ms
+            self._set(now_ms, own_offset_ms if agree(own_offset_ms, chosen) else chosen)
+        is_plausible = not self._has_jumped_at_start and (bool(peers or old_count) or not silent_count)
+        has_waited = now_ms - self._started_ms >= self._grace_ms and self._jump is None
+        if has_witness or is_plausible or has_waited:
+            self.gap = NO_GAP
+        self._own_offset_ms = own_offset_ms
+        self._latest_offset_ms = max(clocks) if self.is_established else max(*clocks, self._recorded_offset_ms)
 
     def _unconfirmed(self, now_ms: int, clocks: Sequence[int], *, may_jump: bool) -> int | None:
         """Follow the clock that is closest to the current time. If even that one has jumped, wait."""

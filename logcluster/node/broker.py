@@ -6,7 +6,6 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 
-from logcluster.broker.cluster_clock import is_time_known
 from logcluster.broker.controller.probing import LaneProber
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.isolation_watch import IsolationWatch
@@ -160,7 +159,7 @@ class BrokerCore:
             on_fault=environment.on_fault,
             on_failed_replicas=self.lifecycle.heartbeat_soon,
         )
-        replicas.delete_only_while(lambda: not self.lifecycle.may_be_fenced() and is_time_known(environment.clock))
+        replicas.delete_only_while(lambda: not self.lifecycle.may_be_fenced())
         self.lifecycle.replica_reports = replicas.reporter.take
         replicas.compactor.processor = environment.processor
         return replicas

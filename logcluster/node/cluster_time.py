@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from logcluster.api.node_status import NodeWarning
 from logcluster.broker.cluster_clock import ClusterTimeClock
 from logcluster.broker.metadata.clock_comparison import ClockComparison
+from logcluster.model.errors import CorruptLog
 from logcluster.model.ids import Endpoint
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.runtime.clock import SystemClock, suspended_ms
 from logcluster.runtime.scope import TaskScope
+from logcluster.storage.checkpoints import read_checked, write_checked
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2
 
 PEERS_MAX: Final = 6
+TIME_FILE: Final = "time.json"
+RECORD_INTERVAL_MS: Final = 120_000
 WARNING_SKEW_MS: Final = 5_000
 """A warning fails `cluster health`, so a clock that is only slightly off does not cause one."""
 
@@ -32,6 +39,7 @@ class ClusterTimeKeeper(Component):
         self._context, self._clock = context, clock
         self._machine_name = context.config.node.machine or context.config.listeners.public_host
         self._scope = TaskScope("cluster-time", on_fault=context.on_fault)
+        self._has_compared = asyncio.Event()
         self._comparison = ClockComparison(
             clock,
             machine_name=self._machine_name,
@@ -40,7 +48,32 @@ class ClusterTimeKeeper(Component):
             channels=context.channels,
             suspended_ms=suspended_ms if isinstance(clock.machine, SystemClock) else lambda: 0,
         )
-        context.lifecycle.on_registered = self._comparison.establish
+        context.lifecycle.on_registered = self._establish
+        if context.config.is_broker:
+            self._resume()
+
+    def _resume(self) -> None:
+        """Tell the clock when this broker last ran. Without the file, it relies on the other machines alone."""
+        with suppress(OSError, CorruptLog):
+            content = read_checked(self._context.filesystem, self._context.logs.directory, TIME_FILE)
+            if content is not None:
+                self._clock.time.resume(content["time_ms"])
+
+    async def _establish(self) -> None:
+        await self._comparison.establish()
+        self._has_compared.set()
+
+    async def _record_times(self) -> None:
+        """Store the time for the next start. A full or failed disk leaves an earlier time, which deletes less."""
+        context, clock = self._context, self._clock
+        await self._has_compared.wait()
+        while True:
+            if clock.time.is_established:
+                content = {"time_ms": clock.now_ms()}
+                write = partial(write_checked, context.filesystem, context.logs.directory, TIME_FILE, content)
+                with suppress(OSError):
+                    await context.disk.run(write)
+            await clock.sleep_ms(RECORD_INTERVAL_MS)
 
     def _peers(self) -> list[Endpoint]:
         """The voters, and then brokers. The first broker of each machine comes before the second of any."""
@@ -82,6 +115,7 @@ class ClusterTimeKeeper(Component):
         context = self._context
         run = self._comparison.run(lambda: not context.config.is_broker or context.lifecycle.broker_epoch is not None)
         self._scope.spawn(run, name="compare")
+        self._scope.spawn(self._record_times(), name="record")
 
     async def close(self) -> None:
         await self._scope.close()

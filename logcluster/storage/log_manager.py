@@ -5,6 +5,7 @@
     checkpoint.json      recovery point, high watermark and log start of each log
     ballast              reserved blocks that are released at startup if the disk is full
     boot.json            the machine's boot ID at the last startup that completed recovery
+    time.json            a recent cluster time, against which the next start checks its clock
     tiering.json         the location of the object store, if any, for an offline rebuild of the quorum
     clean-shutdown.json  only after a clean close: its broker epoch; removed before any log is opened
     <topic>-<partition>.<topic id>/                the log of a partition

@@ -478,3 +478,23 @@ async def test_an_mqtt_message_after_a_quiet_period_is_delivered_at_once(cluster
         await device.publish("t", b"after a pause")
         await cluster.world.sleep_ms(30)
         assert len(device.packets) == count
+
+
+@scenario()
+async def test_mqtt_sessions_and_messages_are_kept_while_a_starting_clock_is_unconfirmed(cluster):
+    publisher = await cluster.connect("publisher")
+    for name in ("returns", "stays-away"):
+        device = await cluster.connect(name, expiry_s=5)
+        await device.subscribe("t")
+        await device.close()
+    await publisher.publish("t", b"kept", properties=Properties(expiry_s=4))
+    now_ms = cluster.nodes[0].clock.now_ms()
+    gap = range(now_ms + 2_000, now_ms + 6_000)
+    with cluster.monkeypatch.context() as patch:
+        for module in ("mqtt.shard", "requests.mqtt"):
+            patch.setattr(f"logcluster.broker.{module}.time_gap", lambda _: gap)
+        await cluster.world.sleep_ms(7_000)
+        device = await cluster.connect("returns")
+        assert await device.wait_for(1) == [b"kept"]
+        assert cluster.session("stays-away") is not None
+    await cluster.wait(lambda: cluster.session("stays-away") is None)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 import pytest
+from support.sim import backups
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.node import cluster_time
@@ -115,3 +117,26 @@ def test_two_starting_brokers_judge_by_the_earlier_clock_and_stamp_by_the_later(
         assert all(abs(error(stage, node)) < 10 for error in (error_ms, stamp_error_ms) for node in stage.others())
 
     play(script)
+
+
+def test_the_only_broker_keeps_what_expired_during_its_absence_until_the_grace_period_ends():
+    async def script(world, client):
+        for topic in ("read", "unread"):
+            await client.admin.create_topic(topic, partitions=1, config={"queue.group": topic})
+            await backups.send(client, topic, [b"short"], ttl_ms=60_000)
+            await backups.send(client, topic, [b"long"], ttl_ms=HOUR_MS)
+        async with client.queue("read", group="read") as queue:
+            await queue.nack(await queue.read(2, timeout_ms=1_000), delay_ms=0)  # stores their expiry times
+        await asyncio.sleep(1)
+        node = world.nodes[0]
+        node.crash()
+        node.clock.skew_ms = 12 * HOUR_MS
+        node.start()
+        await asyncio.sleep(5)
+        async with client.queue("read", group="read") as queue:
+            assert [one.value for one in await queue.read(2, timeout_ms=2_000)] == [b"long"]
+        assert [record[3] for record in (await backups.log_of(client, "dlq.unread"))[2]] == [b"short"]
+        await asyncio.sleep(20)
+        assert [record[3] for record in (await backups.log_of(client, "dlq.unread"))[2]] == [b"short", b"long"]
+
+    backups.play(script, settings={"node.clock_jump_grace_ms": 15_000})

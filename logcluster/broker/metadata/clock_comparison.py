@@ -70,6 +70,8 @@ class ClockComparison:
         for timeout_ms in (FIRST_TIMEOUT_MS, TIMEOUT_MS):
             if not self._clock.time.is_established:
                 await self.compare(timeout_ms)
+        if gap := self._clock.time.gap:
+            log.warning("expiry_postponed", since_ms=gap.start)
 
     async def compare(self, timeout_ms: int = TIMEOUT_MS) -> None:
         """Read the clocks of the peers once, and update the cluster time. Cancellation: atomic."""
@@ -78,8 +80,8 @@ class ClockComparison:
         responded = await together(*(partial(self._read, peer, timeout_ms, readings) for peer in self._peers()))
         now_ms, before_ms = clock.monotonic_ms(), clock.time.offset_ms
         own = Reading(self._machine_name, clock.machine.now_ms() - now_ms)
-        clock.time.compare(now_ms, own, readings, silent_count=responded.count(False))
-        clock.time.is_established |= any(responded) or not responded  # older versions respond without clocks
+        old_count = responded.count(True) - len(readings)
+        clock.time.compare(now_ms, own, readings, silent_count=responded.count(False), old_count=old_count)
         self._next_ms = now_ms + COMPARE_INTERVAL_MS
         self._report(clock.time.offset_ms - before_ms)
 

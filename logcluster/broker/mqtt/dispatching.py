@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
+from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS
 from logcluster.broker.mqtt.following import Following, LogAccess
 from logcluster.broker.mqtt.retained import RetainedClient
@@ -191,7 +192,7 @@ class Dispatching:
                 if start.session() is not session:
                     return False
             entry = make_entry(record.body, min(record.qos, options.qos), retain=True, subscription_ids=identifiers)
-            if not is_expired(entry, wall_ms):
+            if not is_expired(entry, wall_ms, time_gap(self._clock)):
                 self._dispatcher.enqueue(session, entry)
         return True
 

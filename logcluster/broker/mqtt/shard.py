@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from itertools import islice
 from typing import Any, Final
 
+from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.mqtt.dispatching import Dispatching
 from logcluster.broker.mqtt.evictions import Evictions
 from logcluster.broker.mqtt.following import LogAccess
@@ -53,7 +54,9 @@ class SessionShard:
         self.environment = access.environment
         self.writer, self.journal, self.index = writer, writer.journal, writer.shard.index
         self._scope, self._clock = scope, access.environment.clock
-        self._host = InboxHost(writer.journal, self._load_chunks, self._on_due, self._on_progress)
+        self._host = InboxHost(
+            writer.journal, self._load_chunks, self._on_due, self._on_progress, gap=time_gap(self._clock)
+        )
         forwarding = Forwarding(writer.journal, self._on_staged)
         self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage)
         self.dispatching = Dispatching(access, retained, writer, self.sessions)
@@ -206,6 +209,7 @@ class SessionShard:
     async def _tick(self) -> None:
         clock = self._clock
         while True:
+            self.sessions.set_gap(time_gap(clock))
             self.sessions.expire(clock.now_ms(), ITEMS_PER_TURN)
             self.dispatching.tick()
             self._log_drops()

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
+from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.events import QueueEvents
@@ -169,6 +170,7 @@ class QueuePartitionDriver:
             first_partition_count=beginning.first_partition_count,
             idle_ms_max=environment.idle_ms_max,
         )
+        core.set_gap(time_gap(environment.clock))
         self.reader.core = core
         self.reader.require_scan()
         self._writer = StateWriter(
@@ -590,6 +592,7 @@ class QueuePartitionDriver:
         self.changed.notify()
         clock = self._environment.clock
         now_ms = clock.monotonic_ms()
+        core.set_gap(time_gap(clock))
         self._timer.set(core.next_deadline_ms(now_ms, clock.now_ms()), now_ms, self._on_timer)
 
     def _on_timer(self) -> None:

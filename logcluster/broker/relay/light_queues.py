@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.consuming.lifetimes import LATE_MS
 from logcluster.broker.relay.ports import ConsumerOptions, Outcome, Receiver
 from logcluster.core.relay.light_queue import LightQueue, Memory
@@ -117,7 +118,7 @@ class LightQueues:
         hosted = self._queues.get(light_key(queue))
         if hosted is not None:
             self.touch(hosted)
-            hosted.state.publish((message,), self.clock.now_ms())
+            hosted.state.publish((message,), self.clock.now_ms(), stamp_ms(self.clock))
 
     def publish_batch(self, key: LightKey, data: bytes) -> None:
         """Append another broker's batch, unless it is a duplicate or the queue does not exist.
@@ -136,7 +137,8 @@ class LightQueues:
             return
         records = decode_records(data, check_crc=False)
         self.touch(hosted)
-        hosted.state.publish([Message(r.key, r.value or b"", r.headers) for r in records], self.clock.now_ms())
+        messages = [Message(r.key, r.value or b"", r.headers) for r in records]
+        hosted.state.publish(messages, self.clock.now_ms(), stamp_ms(self.clock))
         hosted.producers.record(*numbers, base_offset=0, last_offset=len(records) - 1, timestamp_ms=0, now_ms=0)
 
     def consume(self, queue: NamedQueue, receiver: Receiver, options: ConsumerOptions) -> LightHolder:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.partition import Partition
 from logcluster.config import NodeConfig
@@ -130,7 +131,7 @@ class Compactor:
         for partition in list(self._hosted):
             if self._log_manager.failure is not None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
                 return  # a pass needs room for another copy of a segment
-            if not self.may_delete():
+            if not self.may_delete() or time_gap(self._clock):
                 return
             if self._wants_compaction(partition) and not self.is_postponed(partition):
                 try:

@@ -251,7 +251,7 @@ class ReplicaManager:
         return self._upkeep.awaited_leaderships()
 
     def delete_only_while(self, is_informed: Callable[[], bool]) -> None:
-        """Suspend retention and compaction whenever this broker's roles, topic settings or time may be wrong."""
+        """Suspend every automatic deletion whenever this broker's roles or topic settings may be outdated."""
         self._upkeep.may_delete = self.compactor.may_delete = is_informed
 
     def watch_retention(self, release: Callable[[Partition, int], int]) -> Callable[[Partition], None]:

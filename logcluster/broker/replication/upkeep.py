@@ -16,6 +16,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from logcluster.broker.cluster_clock import safe_retention_ms
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.hosted import HostedPartitions
@@ -292,13 +293,13 @@ class ReplicaUpkeep:
         """
         log, leadership = partition.log, partition.leadership
         failpoint("replication.upkeep.before_retention")
-        if leadership is not None and self.may_delete() and not partition.replica.is_tiered:
+        if leadership is not None and not partition.replica.is_tiered:
             start_offset = log.log_start_offset
             with suppress(LogClusterError):  # the directory has stopped, and says so itself
                 log.apply_retention(
                     wall_ms,
                     high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
-                    retention_ms=log.config.retention_ms,
+                    retention_ms=safe_retention_ms(self._clock, log.config.retention_ms),
                     retention_bytes=log.config.retention_bytes,
                     release=partial(self.released_offset, partition),
                     only_hide=len(partition.producers) > 0,
@@ -310,13 +311,15 @@ class ReplicaUpkeep:
 
     def released_offset(self, partition: Partition, offset: int) -> int:
         """The offset below which retention may delete records now, given the one below which it wants to."""
-        if self._must_make_room(partition.log, offset):
-            return offset
         offset = self.unheld_offset(partition.log, offset)
-        return offset if self.release is None or not offset else self.release(partition, offset)
+        if self.release is None or not offset or self._must_make_room(partition.log, offset):
+            return offset
+        return self.release(partition, offset)
 
     def unheld_offset(self, log: PartitionLog, offset: int) -> int:
-        """Every automatic deletion asks here how far backups and standbys let it go."""
+        """Every automatic deletion of a log's oldest records asks here how far it may go (P11)."""
+        if not self.may_delete():
+            return 0
         if not self.holds or self._must_make_room(log, offset):
             return offset
         return self.holds.limit(log.topic_id_partition, offset, self._clock.monotonic_ms())

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.mqtt.connection import SessionAttachment
 from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.links import Links
@@ -280,8 +281,8 @@ class MqttSession:
         if is_checked:
             for topic_filter in list(attachment.members):
                 self._check_membership(topic_filter)
-        wall_ms = requests.environment.clock.now_ms()
-        packets = attachment.window.take(size_bytes_max, wall_ms, self._may_receive if is_checked else None)
+        clock, may_read = requests.environment.clock, self._may_receive if is_checked else None
+        packets = attachment.window.take(size_bytes_max, clock.now_ms(), may_read, time_gap(clock))
         if requests.quotas.is_on and packets:
             self._delivered(sum(len(entry) for _, _, entry in packets if entry is not None))
         return packets

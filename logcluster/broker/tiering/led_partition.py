@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from logcluster.broker.cluster_clock import safe_retention_ms
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.tiering import local_log
 from logcluster.broker.tiering.writer import RemoteWriter, Services
@@ -120,7 +121,7 @@ class LedPartition:
             replica,
             replica.last_stable_offset,
             now_ms=self._clock.now_ms(),
-            retention_ms=config.retention_ms,
+            retention_ms=safe_retention_ms(self._clock, config.retention_ms),
             retention_bytes=config.retention_bytes,
         )
         if offset > replica.start_offset:

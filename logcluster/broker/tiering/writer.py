@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
+from logcluster.broker.cluster_clock import safe_retention_ms
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replica_manager import ReplicaManager
@@ -244,7 +245,7 @@ class RemoteWriter:
             segments[deleted:],
             size_bytes=size_bytes + bytes_from(replica.log, remote.end_offset, whole_segments_only=True),
             now_ms=self._clock.now_ms(),
-            retention_ms=config.retention_ms,
+            retention_ms=safe_retention_ms(self._clock, config.retention_ms),
             retention_bytes=config.retention_bytes,
         )
         if offset > remote.start_offset:

@@ -15,6 +15,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Final, Protocol, TypeAlias
 
+from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.journal import Journal
 from logcluster.core.mqtt.messages import entry_qos, is_expired
@@ -70,6 +71,7 @@ class InboxHost:
         on_progress: asks for the inboxes in `unsaved` to be saved soon.
         dropped: the messages that no client will receive, by cause.
         queued_count, queued_bytes: the totals of all inboxes.
+        gap: see `Sessions.set_gap`.
     """
 
     journal: Journal
@@ -80,6 +82,7 @@ class InboxHost:
     dropped: Counter[str] = field(default_factory=Counter)
     queued_count: int = 0
     queued_bytes: int = 0
+    gap: range = NO_GAP
 
 
 class _Chunk:
@@ -295,7 +298,7 @@ class Inbox:
         reader.size_bytes += len(entry)
         is_repeat = sequence < self.repeat_end or (self._is_shared and not is_new)
         # A client that may hold a QoS 2 packet ID must get its PUBREL, or it would ignore the next use of that ID.
-        if is_expired(entry, wall_ms) and (
+        if is_expired(entry, wall_ms, self._host.gap) and (
             entry_qos(entry) < 2 or (is_new and sequence >= self.sent_end and not is_repeat)
         ):
             self._host.dropped["expired"] += 1

@@ -14,6 +14,7 @@ import struct
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from logcluster.core.cluster_time import NO_GAP
 from logcluster.model.header_names import EXPIRES_AT_HEADER
 from logcluster.record.varint import encode_varint
 
@@ -206,9 +207,10 @@ def entry_topic(entry: bytes) -> bytes:
     return entry[_ENTRY.size : _ENTRY.size + (entry[9] << 8 | entry[10])]
 
 
-def is_expired(entry: bytes, wall_ms: int) -> bool:
+def is_expired(entry: bytes, wall_ms: int, gap: range = NO_GAP) -> bool:
+    """Whether an entry has expired, at a time outside `ClusterTime.gap`."""
     expires_at_ms = int.from_bytes(entry[1:9])
-    return 0 < expires_at_ms <= wall_ms
+    return 0 < expires_at_ms <= wall_ms and expires_at_ms not in gap
 
 
 def remaining_s(expires_at_ms: int, wall_ms: int) -> int:

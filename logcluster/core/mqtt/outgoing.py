@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS, WINDOW_BYTES, Delivery
 from logcluster.core.mqtt.messages import entry_qos, is_expired, make_entry
 from logcluster.core.mqtt.requests import Subscription
@@ -137,7 +138,9 @@ class Window:
         elif is_released and sequence in self._releasing:
             self._releasing[sequence] = True
 
-    def take(self, size_bytes_max: int, wall_ms: int, may_read: Callable[[bytes], bool] | None) -> list[Delivery]:
+    def take(
+        self, size_bytes_max: int, wall_ms: int, may_read: Callable[[bytes], bool] | None, gap: range = NO_GAP
+    ) -> list[Delivery]:
         """Return the next packets, with packet IDs in place of sequence numbers."""
         packets = self._take_releases() if self._releasing else []
         queue, flights = self._queue, self._flights
@@ -153,7 +156,7 @@ class Window:
                     break
                 flights[packet_id] = _Flight(shared, sequence, _Stage(qos), is_repeat=is_repeat)
             queue.popleft()
-            is_wanted = bool(qos) if is_repeat else not is_expired(entry, wall_ms)
+            is_wanted = bool(qos) if is_repeat else not is_expired(entry, wall_ms, gap)
             if is_wanted and (may_read is None or may_read(entry)):
                 packets.append((packet_id, is_repeat, entry))
                 size_bytes_max -= len(entry)

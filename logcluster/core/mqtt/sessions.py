@@ -275,9 +275,18 @@ class Sessions:
         """The wall-clock time at which `expire` may have something to do."""
         return self._deadlines[0][0] if self._deadlines else None
 
+    def set_gap(self, gap: range) -> None:
+        """Keep the sessions and messages that expire at these times; see `ClusterTime.gap`."""
+        if gap is not self.host.gap:
+            self.host.gap = gap
+            for session in self._by_id.values():
+                self._note_deadline(session)
+
     def _note_deadline(self, session: Session) -> None:
         deadline_ms = session.deadline_ms
         if deadline_ms is None or (session.noted_ms is not None and session.noted_ms <= deadline_ms):
+            return
+        if deadline_ms in self.host.gap:
             return
         session.noted_ms = deadline_ms
         heappush(self._deadlines, (deadline_ms, session.id))
@@ -299,7 +308,7 @@ class Sessions:
                     self._note_deadline(session)
 
     def _expire(self, session: Session, wall_ms: int) -> None:
-        if (due_ms := session.expires_at_ms) is not None and due_ms <= wall_ms:
+        if (due_ms := session.expires_at_ms) is not None and due_ms <= wall_ms and due_ms not in self.host.gap:
             self.delete(session, wall_ms)
         elif (due_ms := session.will_due_ms) is not None and due_ms <= wall_ms:
             self._publish_will(session, wall_ms)

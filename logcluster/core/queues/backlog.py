@@ -15,6 +15,7 @@ import heapq
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.queues.delivery_states import DeliveryHistory, DeliveryStates, StateChanges
 from logcluster.core.queues.key_order import KeyOrder
 from logcluster.core.queues.lease_runs import with_leases
@@ -70,6 +71,7 @@ class Backlog:
         self.pending_delays: dict[int, tuple[int, int]] = {}
         self._expiries: dict[int, int] = {}
         self._expiry_times: list[tuple[int, int]] = []
+        self.gap = NO_GAP
         self._resting: set[int] = set()
         self._resting_in_write: set[int] = set()
         self._finished: list[int] = []
@@ -152,11 +154,21 @@ class Backlog:
     def _watch_expiries(self, expiries: Iterable[tuple[int, int]]) -> None:
         for offset, expires_at_ms in expiries:
             self._expiries[offset] = expires_at_ms
-            heapq.heappush(self._expiry_times, (expires_at_ms, offset))
+            if expires_at_ms not in self.gap:
+                heapq.heappush(self._expiry_times, (expires_at_ms, offset))
         if len(self._expiry_times) > 2 * len(self._expiries) + _STALE_EXPIRIES_MIN:
             # A finished record would otherwise keep its entry until its time to live is over.
             self._expiry_times = [entry for entry in self._expiry_times if entry[1] in self._expiries]
             heapq.heapify(self._expiry_times)
+
+    def set_gap(self, gap: range) -> None:
+        """Keep the records that expire at these times; see `ClusterTime.gap`."""
+        self.gap = gap
+        self._expiry_times = sorted((at_ms, offset) for offset, at_ms in self._expiries.items() if at_ms not in gap)
+
+    def has_passed(self, expires_at_ms: int, wall_ms: int) -> bool:
+        """Whether an expiry time is over. 0 means none."""
+        return 0 < expires_at_ms <= wall_ms and expires_at_ms not in self.gap
 
     @property
     def has_expiries(self) -> bool:

@@ -283,7 +283,7 @@ class Priorities:
                 continue
             for offset in index.take(level, min(wanted, EXPIRED_AT_ONCE_MAX), below_offset=first_ready):
                 self._open(offset)
-                if 0 < index.expiry_at(offset) <= wall_ms:
+                if self._backlog.has_passed(index.expiry_at(offset), wall_ms):
                     expired_count += 1
                     expire(offset, wall_ms)
                 else:

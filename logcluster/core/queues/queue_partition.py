@@ -45,6 +45,8 @@ from logcluster.model.queues import (
 )
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
+GAP_CHECK_MS: Final = 1_000
+"""How often the caller is woken to end a gap."""
 RETURN_TIME_MS: Final = 1_000
 """How long a new leader waits for earlier sessions before it delivers records that they may still hold."""
 SETTLED_AT_ONCE_MAX: Final = 100_000
@@ -569,7 +571,7 @@ class QueuePartitionState:
         history = self._end_delivery(offset, lock)
         history.returned_count += 1
         self._counts.returned += 1
-        if 0 < history.expires_at_ms <= wall_ms:
+        if self._backlog.has_passed(history.expires_at_ms, wall_ms):
             self.ended.end(history, "expired")
         elif history.expires_at_ms and not wall_ms:
             self._backlog.set_expiries([(offset, history.expires_at_ms)])  # it may have passed during the delivery
@@ -592,7 +594,7 @@ class QueuePartitionState:
         self._counts.failed += not is_lost
         history.last_reason = (reason or error)[:REASON_LENGTH_MAX]
         outcome = delay_after_failure(self._policy, history.failure_count, error, self._random)
-        if isinstance(outcome, str) or 0 < history.expires_at_ms <= wall_ms:
+        if isinstance(outcome, str) or self._backlog.has_passed(history.expires_at_ms, wall_ms):
             history.last_reason = _final_reason(error, reason)
             self.ended.end(history, outcome if isinstance(outcome, str) else "expired")
         elif is_lost and history.lost_count < LOST_ALONE_COUNT:
@@ -751,6 +753,11 @@ class QueuePartitionState:
 
     # Time.
 
+    def set_gap(self, gap: range) -> None:
+        """Postpone the expiry of records at these times, in place of the previous ones; see `ClusterTime.gap`."""
+        if gap is not self._backlog.gap:
+            self._backlog.set_gap(gap)
+
     def skip_time(self, duration_ms: int) -> None:
         """A test has advanced the wall clock. Unlike a correction of the clock, that shortens delays and leases."""
         self._clocks.expect(duration_ms)
@@ -784,6 +791,8 @@ class QueuePartitionState:
             times.append(now_ms + max(0, time_ms - wall_ms))
         if self._expected_sessions:
             times.append(self._return_until_ms)
+        if self._backlog.gap and self._backlog.has_expiries:
+            times.append(now_ms + GAP_CHECK_MS)
         return min([time for time in times if time is not None], default=None)
 
     # Queries.

@@ -115,8 +115,8 @@ class LightQueue(Generic[Key]):
         times = [level.first.expires_at_ms for level in self._levels.values()]
         return min((time for time in times if time is not None), default=None)
 
-    def publish(self, messages: Sequence[Message], now_ms: int) -> None:
-        """Append all messages or none.
+    def publish(self, messages: Sequence[Message], now_ms: int, stamp_ms: int = 0) -> None:
+        """Append all messages or none. Their time to live counts from `stamp_ms`, if that is later than now.
 
         Raises:
             QueueFull: a length limit refuses them, or there is no memory for them.
@@ -132,7 +132,7 @@ class LightQueue(Generic[Key]):
         sizes = [memory_of(message) for message in messages]
         self._reserve(len(sizes), sum(sizes))
         for message, memory_bytes in zip(messages, sizes, strict=True):
-            entry = self._new_entry(message, memory_bytes, now_ms)
+            entry = self._new_entry(message, memory_bytes, max(now_ms, stamp_ms))
             if self.consumers.credit and not self.ready_count:
                 # A message that does not have to wait neither expires nor counts towards a length limit.
                 self._hand_out([entry])

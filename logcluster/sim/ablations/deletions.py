@@ -21,7 +21,7 @@ ABLATIONS: Final = (
         source="Raft's rule that only a leader decides; Kafka's replicas apply retention themselves",
         expected=frozenset({"deleted-by-follower"}),
         patch=Patch(
-            Edit(ReplicaUpkeep.apply_retention_to, "if leadership is not None and self", "if self"),
+            Edit(ReplicaUpkeep.apply_retention_to, "if leadership is not None and not", "if not"),
             Edit(ReplicaUpkeep.apply_retention_to, "if log.log_start_offset > start_offset:", "if leadership:"),
         ),
     ),
@@ -31,7 +31,7 @@ ABLATIONS: Final = (
         promise="P11",
         source="Gray and Cheriton, SOSP 1989 (leases)",
         expected=EARLY,
-        patch=Patch(Edit(ReplicaUpkeep.apply_retention_to, " and self.may_delete()", "")),
+        patch=Patch(Edit(ReplicaUpkeep.unheld_offset, "if not self.may_delete():", "if False:")),
     ),
     Ablation(
         name="cluster-time",
@@ -64,5 +64,13 @@ ABLATIONS: Final = (
         source="Spanner's TrueTime (Corbett et al., OSDI 2012)",
         expected=EARLY,
         patch=Patch(Edit(ClusterTimeClock.stamp_ms, "if self.time.is_confirmed:", "if True:")),
+    ),
+    Ablation(
+        name="clock-checked-against-last-run",
+        safeguard="a broker whose clock has jumped since its last run postpones expiry until another machine responds",
+        promise="P11",
+        source="NTP's panic threshold (RFC 5905)",
+        expected=EARLY,
+        patch=Patch(Edit(cluster_time.ClusterTime.resume, "> self._grace_ms", "< 0")),
     ),
 )

@@ -52,13 +52,23 @@ async def _clock_jumps(stage: Stage) -> None:
 
 async def _starts_with_wrong_clock(stage: Stage) -> None:
     leader = stage.others(stage.controller())[0]
-    await _fill(stage, [leader], HOUR_MS)
+    await _fill(stage, [leader], HOUR_MS // 4)
     stage.crash(leader)
-    stage.machine(leader).clock.skew_ms = 12 * HOUR_MS
+    stage.machine(leader).clock.skew_ms = HOUR_MS // 2  # little enough to pass for the time that it was down
     with stage.counting_work():
         await stage.running(leader)
         await stage.wait_until(lambda: stage.log_is_there(leader, "orders"), "the broker leads again")
         await stage.sleep(1_500)
+
+
+async def _only_broker_starts_ahead(stage: Stage) -> None:
+    await _fill(stage, [0], HOUR_MS)
+    stage.crash(0)
+    stage.machine(0).clock.skew_ms = 12 * HOUR_MS
+    await stage.running(0)
+    await stage.wait_until(lambda: stage.log_is_there(0, "orders"), "the broker leads again")
+    await stage.sleep(1_500)
+    _expect_records(stage, 0)
 
 
 async def _clock_is_corrected(stage: Stage) -> None:
@@ -105,7 +115,7 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="start-with-wrong-clock",
-        title="A broker starts with a clock that is half a day ahead, and retention empties its partitions",
+        title="A broker starts with a clock that is half an hour ahead, and retention empties its partitions",
         source="TigerBeetle's fault-tolerant clock",
         safeguard="a starting broker compares its clock with those of other machines",
         ablation="clocks-compared-at-start",
@@ -121,6 +131,16 @@ SCENARIOS: Final = (
         ablation="clock-jump-grace",
         expected=EARLY,
         play=_clock_jumps,
+        options=StageOptions(brokers=1, settings=SETTINGS),
+    ),
+    Scenario(
+        name="only-broker-starts-ahead",
+        title="The only broker boots with a clock that is half a day ahead, and retention empties the topic",
+        source="NTP's panic threshold (RFC 5905)",
+        safeguard="a broker checks its clock against the time of its last run",
+        ablation="clock-checked-against-last-run",
+        expected=EARLY,
+        play=_only_broker_starts_ahead,
         options=StageOptions(brokers=1, settings=SETTINGS),
     ),
     Scenario(

@@ -13,7 +13,7 @@ WRONG = pytest.mark.parametrize("wrong_ms", [12 * HOUR_MS, -12 * HOUR_MS], ids=[
 
 def running(grace_ms=HOUR_MS):
     time = ClusterTime(0, now_ms=0, grace_ms=grace_ms)
-    time.is_established = True
+    time.compare(0, Reading("own", 0), [])
     return time
 
 
@@ -90,3 +90,53 @@ def test_two_starting_nodes_take_the_earlier_clock(clocks):
 @pytest.mark.parametrize(("time_ms", "offset_ms"), [(100, 0), (60_000, 0), (70_000, 10_000), (-900, -1_000)])
 def test_a_slow_response_is_no_evidence_of_a_wrong_clock(time_ms, offset_ms):
     assert running().offset_of(time_ms, sent_ms=100, received_ms=60_000) == offset_ms
+
+
+NOW_MS = 1_000 * HOUR_MS
+
+
+def restarted(absence_ms):
+    time = ClusterTime(NOW_MS, now_ms=0, grace_ms=HOUR_MS)
+    time.resume(NOW_MS - absence_ms)
+    return time
+
+
+def test_after_a_short_absence_the_only_clock_is_believed():
+    time = restarted(HOUR_MS)
+    compare(time, 0, NOW_MS)
+    assert time.is_established
+
+
+@pytest.mark.parametrize(
+    ("absence_ms", "peers", "silent_count"),
+    [(HOUR_MS // 2, [], 2), (12 * HOUR_MS, [], 0), (12 * HOUR_MS, [Reading("own", NOW_MS)], 0)],
+    ids=["others-silent", "alone", "same-machine"],
+)
+def test_without_a_witness_the_absence_is_a_gap_for_the_grace_period(absence_ms, peers, silent_count):
+    time = restarted(absence_ms)
+    time.compare(HOUR_MS - 1, Reading("own", NOW_MS), peers, silent_count=silent_count)
+    assert time.gap == range(NOW_MS - absence_ms + GRACE_MS_MIN, NOW_MS + 1)
+    time.compare(HOUR_MS, Reading("own", NOW_MS), peers, silent_count=silent_count)
+    assert not time.gap
+
+
+@pytest.mark.parametrize("witness", [Reading("other", NOW_MS), Reading("own", NOW_MS, cluster_offset_ms=NOW_MS)])
+def test_a_witness_closes_the_gap(witness):
+    time = restarted(12 * HOUR_MS)
+    time.compare(0, Reading("own", NOW_MS), [witness])
+    assert not time.gap
+
+
+def test_the_gap_stays_until_a_late_correction_is_accepted():
+    time, right_ms = restarted(12 * HOUR_MS), NOW_MS - 12 * HOUR_MS
+    for now_ms in (HOUR_MS - 1, HOUR_MS):
+        assert compare(time, now_ms, right_ms) == NOW_MS
+        assert time.gap
+    assert compare(time, 2 * HOUR_MS, right_ms) == right_ms
+    assert not time.gap
+
+
+def test_a_clock_that_went_back_during_a_restart_does_not_stamp():
+    time = restarted(-12 * HOUR_MS)
+    compare(time, 0, NOW_MS)
+    assert time.latest_offset_ms(NOW_MS) == NOW_MS + 12 * HOUR_MS

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from logcluster.broker.cluster_clock import expiry_ms
 from logcluster.broker.coordinators.groups.classic import ClassicMembers
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.groups.rebalance_log import RebalanceLog
@@ -312,7 +313,7 @@ class LocalGroupHost(Listener):
             self._runtime.post(key, self._sweep)
 
     def _sweep(self, entity: Group, _now_ms: int, _stamp_ms: int) -> Result[GroupStateRecord, int]:
-        return self._coordinator.offsets_to_expire(entity, self._clock.now_ms())
+        return self._coordinator.offsets_to_expire(entity, expiry_ms(self._clock))
 
 
 def _partition(item: CommitItem, topics: Topics) -> TopicIdPartition | None:

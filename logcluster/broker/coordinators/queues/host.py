@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any, Final, NamedTuple, TypeVar
 
+from logcluster.broker.cluster_clock import expiry_ms
 from logcluster.broker.coordinators.queues.stored_queues import StoredQueues
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
@@ -209,7 +210,7 @@ class LocalQueueStates:
     async def _sweep(self, shard: Shard) -> None:
         decide = self._coordinator.forget_unused
         async for page in self._stored.pages(shard.partition.topic_id_partition):
-            wall_ms = self._clock.now_ms()
+            wall_ms = expiry_ms(self._clock)
             for name, value in page:
                 queue = queue_of(name)
                 is_deleted = queue.topic_id in self._image().deleted_topic_ids

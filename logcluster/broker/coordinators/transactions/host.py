@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from logcluster.broker.cluster_clock import expiry_ms
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
@@ -399,7 +400,7 @@ class LocalTransactionHost(Listener):
     async def _sweep(self, shard: Shard) -> None:
         decide = self._coordinator.forget_unused
         async for page in self._stored.pages(shard.partition.topic_id_partition):
-            wall_ms = self._clock.now_ms()
+            wall_ms = expiry_ms(self._clock)
             unused = [entity.name for entity in page if decide(entity, 0, wall_ms).response]
             for key in unused[:-1]:
                 self._runtime.post(key, decide)

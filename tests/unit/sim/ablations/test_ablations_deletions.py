@@ -36,3 +36,7 @@ def test_clock_jump_grace():
 
 def test_stamps_by_latest_clock():
     proves("stamps-by-latest-clock", passes("only-clock-corrected"))
+
+
+def test_clock_checked_against_last_run():
+    proves("clock-checked-against-last-run", passes("only-broker-starts-ahead"))
