@@ -44,6 +44,7 @@ class Fetched(NamedTuple):
     next_offset: int
     last_epoch: int
     has_gaps: bool
+    last_crc: int
 
 
 @dataclass(slots=True)
@@ -85,7 +86,7 @@ class PartitionCopy:
         start_offset = self.start_offset
         if not earlier.start_offset <= start_offset < earlier.end_offset <= self.end_offset:
             return
-        if earlier.leader_epoch != self.leader_epoch and not await self._has_history(earlier):
+        if not await self._has_history(earlier):
             return
         size_bytes = 0
         async for chunk in files.archive.chunks(earlier.data, start_offset):
@@ -110,7 +111,32 @@ class PartitionCopy:
         ]
 
     async def _has_history(self, earlier: StoredPartition) -> bool:
-        """Whether no unclean election has replaced records of the earlier backup."""
+        """Whether the log still has the records of the earlier backup.
+
+        Leader epochs reveal an unclean election, but a cluster that is rolled back to a cold copy uses them again.
+        """
+        is_new_epoch = earlier.leader_epoch != self.leader_epoch
+        if is_new_epoch and not await self._has_epoch(earlier):
+            return False
+        # A leader forgets the epochs of records that have left its disk, and then confirms any. Their batches know.
+        needs_batch = is_new_epoch and (await self.tier_store.describe(self.leader)).remote is not None
+        if earlier.last_crc < 0 and not needs_batch:
+            return True
+        until_then = replace(self, end_offset=earlier.end_offset)
+        tiered = TieredPartition(self.tier_store, self.leader, earlier.end_offset)
+        try:
+            last = await until_then._next(tiered, earlier.end_offset - 1, -1)
+        except BackupRefused:
+            return False
+        except RemoteDataDamaged:
+            if needs_batch:
+                raise
+            return True  # the earlier backup may have the only copy
+        if not isinstance(last, Fetched):
+            return False
+        return last.last_epoch == earlier.last_epoch and earlier.last_crc in {-1, last.last_crc}
+
+    async def _has_epoch(self, earlier: StoredPartition) -> bool:
         leader = self.leader
         query = data_pb2.EpochEndOffsetQuery(
             topic=leader.topic, partition=leader.partition, topic_id=leader.topic_id, leader_epoch=earlier.last_epoch
@@ -124,23 +150,13 @@ class PartitionCopy:
             end = answer.epoch_end
             return bool(end.leader_epoch == earlier.last_epoch and end.end_offset >= earlier.end_offset)
 
-        if earlier.last_epoch < 0 or not await leader.ask(send):
-            return False
-        if (await self.tier_store.describe(leader)).remote is None:
-            return True
-        # A leader forgets the epochs of records that have left its disk, and then confirms any. Their batches know.
-        until_then = replace(self, end_offset=earlier.end_offset)
-        tiered = TieredPartition(self.tier_store, leader, earlier.end_offset)
-        try:
-            last = await until_then._next(tiered, earlier.end_offset - 1, -1)
-        except BackupRefused:
-            return False
-        return isinstance(last, Fetched) and last.last_epoch == earlier.last_epoch
+        return earlier.last_epoch >= 0 and await leader.ask(send)
 
     async def run(self, files: FileWriter, meter: Meter) -> StoredPartition:
         """Copy what is new. `start_offset` moves if retention or a deletion removes records before they are copied."""
         counted_offset = self.first_new_offset
         offset, last_epoch = counted_offset, -1 if self.earlier is None else self.earlier.last_epoch
+        last_crc = -1 if self.earlier is None else self.earlier.last_crc
         size_bytes = CHUNK_SIZE_BYTES - FETCH_SIZE_BYTES // 2
         chunks = BatchWriter(files, size_bytes, None if self.earlier is None else self.earlier.data, self.similar)
         tiered = TieredPartition(self.tier_store, self.leader, self.end_offset)
@@ -151,13 +167,14 @@ class PartitionCopy:
                     # What was copied must go too: the abort marker of its last records may have been deleted.
                     self.start_offset = min(fetched, self.end_offset)
                 self.earlier, chunks = None, BatchWriter(files, size_bytes)
-                offset, last_epoch = self.start_offset, -1
+                offset, last_epoch, last_crc = self.start_offset, -1, -1
                 continue
-            offset, last_epoch = fetched.next_offset, fetched.last_epoch
+            offset, last_epoch, last_crc = fetched.next_offset, fetched.last_epoch, fetched.last_crc
             await chunks.add(fetched.data, offset)
             meter.add(max(0, offset - counted_offset), len(fetched.data))
             counted_offset = max(offset, counted_offset)
-        return StoredPartition(self.start_offset, self.end_offset, last_epoch, self.leader_epoch, await chunks.finish())
+        data = await chunks.finish()
+        return StoredPartition(self.start_offset, self.end_offset, last_epoch, self.leader_epoch, data, last_crc)
 
     async def _next(self, tiered: TieredPartition, offset: int, last_epoch: int) -> Fetched | int:
         """As `_fetch`, but from the object store if possible."""
@@ -206,7 +223,7 @@ class PartitionCopy:
         return self._check(data, offset, last_epoch)
 
     def _check(self, data: Buffer, offset: int, last_epoch: int) -> Fetched:
-        size_bytes, has_gaps = 0, False
+        size_bytes, has_gaps, last_crc = 0, False, -1
         for position, header in iterate_headers(data):
             if header.base_offset >= self.end_offset:
                 has_gaps, offset = has_gaps or offset < self.end_offset, self.end_offset
@@ -219,7 +236,8 @@ class PartitionCopy:
                 )
             has_gaps = has_gaps or header.base_offset > offset or header.record_count <= header.last_offset_delta
             size_bytes, offset, last_epoch = position + header.size_bytes, header.next_offset, header.leader_epoch
-        return Fetched(memoryview(data)[:size_bytes], offset, last_epoch, has_gaps)
+            last_crc = header.crc
+        return Fetched(memoryview(data)[:size_bytes], offset, last_epoch, has_gaps, last_crc)
 
     def _damaged(self, error: RemoteDataDamaged) -> RemoteDataDamaged:
         """The broker's message starts with the partition, but its hint is for consumers."""

@@ -69,6 +69,8 @@ class StoredPartition(NamedTuple):
     leader_epoch: int
     """The partition's leader epoch when it was copied."""
     data: ChunkList
+    last_crc: int = -1
+    """The checksum of the last batch; -1 without batches, and before release 0.14.0."""
 
 
 class StoredTopic(NamedTuple):
@@ -240,7 +242,8 @@ def _partition(value: Any) -> StoredPartition:
     start_offset, end_offset, last_epoch, leader_epoch = (_typed(int, number) for number in value[:4])
     if not 0 <= start_offset <= end_offset:
         raise ValueError("invalid offsets")
-    return StoredPartition(start_offset, end_offset, last_epoch, leader_epoch, _chunk_list(value[4]))
+    last_crc = _typed(int, value[5]) if value[5:] else -1
+    return StoredPartition(start_offset, end_offset, last_epoch, leader_epoch, _chunk_list(value[4]), last_crc)
 
 
 def _topic(value: Any) -> StoredTopic:

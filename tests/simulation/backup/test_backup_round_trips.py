@@ -182,6 +182,25 @@ def test_records_that_an_unclean_election_replaced_are_not_reused(tmp_path):
     assert [record[3] for record in restored(tmp_path)["a", 0][2]] == [b"both", b"instead", b"instead"]
 
 
+@pytest.mark.parametrize("count", [2, 3], ids=["same-end", "later-end"])
+def test_records_that_a_rollback_to_a_cold_copy_replaced_are_not_reused(tmp_path, count):
+    async def source(world, client):
+        node = world.nodes[0]
+        await client.admin.create_topic("a", partitions=1)
+        await send(client, "a", [b"both"])
+        await node.stop()
+        for copy, values in [(node.copy_disk(), [b"lost"] * 2), (node.copy_disk(), [b"instead"] * count)]:
+            node.restore_disk(copy)
+            node.start()
+            await world.sleep_ms(5_000)
+            await send(client, "a", values)
+            await create_backup(client, folder(tmp_path))
+            await node.stop()
+
+    play(source)
+    assert [record[3] for record in restored(tmp_path)["a", 0][2]] == [b"both"] + [b"instead"] * count
+
+
 class Meddling:
     """Runs `action` in the middle of the files that a store writes or reads."""
 
