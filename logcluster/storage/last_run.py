@@ -40,6 +40,7 @@ class LastRun:
         checkpoints: by the name of a log's directory; None if the file is damaged.
         boot_id: the machine's current boot ID; empty if unknown.
         last_boot_id: the boot ID during the previous run; None if unknown.
+        has_start_markers: see `RecoveryContext.has_start_marker`.
     """
 
     broker_epoch: int | None
@@ -47,6 +48,7 @@ class LastRun:
     checkpoints: dict[str, PartitionCheckpoint] | None
     boot_id: str
     last_boot_id: str | None
+    has_start_markers: bool
 
     @classmethod
     def take(cls, filesystem: Filesystem, directory: str) -> LastRun:
@@ -58,7 +60,7 @@ class LastRun:
         marker = _take_clean_marker(filesystem, directory)
         broker_epoch = epoch if isinstance(epoch := marker.get("broker_epoch"), int) else None
         boot_id = filesystem.boot_id()
-        last_boot_id = _read_boot_id(filesystem, directory)
+        boot = _read_boot_file(filesystem, directory)
         checkpoints: dict[str, PartitionCheckpoint] | None
         try:
             checkpoints = read_partition_checkpoints(filesystem, directory)
@@ -74,7 +76,8 @@ class LastRun:
             was_verified=broker_epoch is not None and not marker.get("unverified"),
             checkpoints=checkpoints,
             boot_id=boot_id,
-            last_boot_id=last_boot_id,
+            last_boot_id=str(boot["boot_id"]) if boot else None,
+            has_start_markers=bool(boot.get("start_markers")),
         )
 
     @property
@@ -96,6 +99,7 @@ class LastRun:
             is_clean=self.broker_epoch is not None,
             may_have_lost_unsynced=self.may_have_lost_unsynced,
             may_be_in_cache_only=not has_booted,
+            has_start_marker=self.has_start_markers,
         )
 
 
@@ -186,7 +190,7 @@ def note_boot(filesystem: Filesystem, directory: str, boot_id: str) -> None:
         OSError: the disk failed.
     """
     failpoint("storage.log_manager.open.before_boot_file")
-    write_checked(filesystem, directory, BOOT_FILE, {"boot_id": boot_id})
+    write_checked(filesystem, directory, BOOT_FILE, {"boot_id": boot_id, "start_markers": True})
 
 
 def _take_clean_marker(filesystem: Filesystem, directory: str) -> Mapping[str, object]:
@@ -203,9 +207,8 @@ def _take_clean_marker(filesystem: Filesystem, directory: str) -> Mapping[str, o
     return content
 
 
-def _read_boot_id(filesystem: Filesystem, directory: str) -> str | None:
+def _read_boot_file(filesystem: Filesystem, directory: str) -> Mapping[str, object]:
     try:
-        content = read_checked(filesystem, directory, BOOT_FILE)
+        return read_checked(filesystem, directory, BOOT_FILE) or {}
     except CorruptLog:
-        return None
-    return None if content is None else str(content["boot_id"])
+        return {}

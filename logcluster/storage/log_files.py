@@ -32,6 +32,7 @@ from logcluster.storage.merging import remove_merge_note, write_merge_note
 from logcluster.storage.recovery import RecoveredLog
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import SegmentSet
+from logcluster.storage.start_marker import move_marker
 
 
 class LogFiles:
@@ -56,6 +57,7 @@ class LogFiles:
         "_finished",
         "_first_segment",
         "_history",
+        "_marked_offset",
         "_merged",
         "_metadata",
         "_trash",
@@ -85,6 +87,7 @@ class LogFiles:
         self._directories = directories
         self._history = history
         self._metadata = recovered.metadata
+        self._marked_offset = recovered.marked_offset
         self._unsynced: dict[int, Segment] = {}
         self._unindexed: list[Segment] = []
         self.has_new_names = False
@@ -119,7 +122,12 @@ class LogFiles:
 
     def _create_first(self, base_offset: int) -> Segment:
         self.make_directory()
+        self._mark_start(base_offset)
         return self._create_segment(base_offset)
+
+    def _mark_start(self, offset: int) -> None:
+        move_marker(self._filesystem, self._directories[0], self._marked_offset, offset)
+        self._marked_offset = offset
 
     def _create_segment(self, base_offset: int) -> Segment:
         segment = Segment(self._filesystem, self._directories[0], base_offset)
@@ -240,6 +248,7 @@ class LogFiles:
 
     def remove_oldest(self, segments: Sequence[Segment]) -> None:
         """Drop the first segments, oldest first, so that what a crash leaves is contiguous."""
+        self._mark_start(segments[-1].next_offset)
         self.segments.replace(segments, ())
         for segment in segments:
             failpoint("storage.log.retention.before_rename")

@@ -40,6 +40,7 @@ from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan, find_batch_afte
 from logcluster.storage.checkpoints import (
     LEADER_EPOCHS_FILE,
     PARTITION_METADATA_FILE,
+    QUARANTINE_FILE,
     TEMPORARY_SUFFIX,
     PartitionMetadata,
     mark_torn,
@@ -52,6 +53,7 @@ from logcluster.storage.merging import finish_merge
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.rewriting import Rewriting
 from logcluster.storage.segment import DELETED_SUFFIX, LOG_SUFFIX, Segment
+from logcluster.storage.start_marker import PREFIX, marked_offset, move_marker
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +67,7 @@ class RecoveryContext:
         may_have_lost_unsynced: the machine may have lost power since then.
         may_be_in_cache_only: data may be in the page cache but not on disk, because a sync of the previous run failed.
             False only if the machine is known to have rebooted.
+        has_start_marker: the previous run maintained the `start_marker`, as releases before 0.14.0 do not.
     """
 
     recovery_point: int | None = 0
@@ -72,6 +75,7 @@ class RecoveryContext:
     is_clean: bool = False
     may_have_lost_unsynced: bool = True
     may_be_in_cache_only: bool = True
+    has_start_marker: bool = False
 
 
 @dataclass(slots=True)
@@ -86,6 +90,7 @@ class RecoveredLog:
     leader_epochs: LeaderEpochHistory = field(default_factory=LeaderEpochHistory)
     log_start_offset: int = 0
     log_end_offset: int = 0
+    marked_offset: int = 0
     scanned_bytes: int = 0
     cut_bytes: int = 0
     """Size of the torn tail that was cut off; zeros not counted."""
@@ -133,6 +138,7 @@ class LogRecovery:
         self._read_metadata()
         finish_merge(self._filesystem, self._directory)
         bases = self._list_segments()
+        self._check_first_segment(bases[0] if bases else 0)
         self._epochs_from_file = self._read_epochs()
         self._open_segments(bases)
         log.log_end_offset = log.segments[-1].next_offset if log.segments else 0
@@ -173,12 +179,28 @@ class LogRecovery:
         bases = []
         names = self._filesystem.list(self._directory)
         self._log.snapshots = ProducerSnapshots(self._filesystem, self._directory, names)
+        self._log.marked_offset = marked_offset(names)
         for name in names:
             if name.endswith((DELETED_SUFFIX, TEMPORARY_SUFFIX)):
                 self._filesystem.remove(join(self._directory, name))
             elif name.endswith(LOG_SUFFIX) and name[: -len(LOG_SUFFIX)].isdigit():
                 bases.append(int(name[: -len(LOG_SUFFIX)]))
         return bases
+
+    def _check_first_segment(self, base_offset: int) -> None:
+        """A log that took lost segments for deleted ones would make the other replicas delete them too."""
+        log = self._log
+        if base_offset <= log.marked_offset:
+            return
+        start_offset = max(log.marked_offset, self._context.log_start_offset)
+        if self._context.has_start_marker and base_offset > start_offset:
+            problem = (
+                f"the segments below offset {base_offset} are missing (if no replica has them, stop the broker "
+                f"and rename {QUARANTINE_FILE} in the log's directory to {PREFIX}{base_offset})"
+            )
+            raise self._corrupt(problem, start_offset, 0)
+        move_marker(self._filesystem, self._directory, log.marked_offset, base_offset)
+        log.marked_offset, self._is_rewritten = base_offset, True
 
     def _read_epochs(self) -> LeaderEpochHistory | None:
         try:

@@ -10,6 +10,7 @@ from logcluster.core import cluster_time
 from logcluster.node.cluster_time import ClusterTimeKeeper
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.storage.recovery import LogRecovery
 
 EARLY: Final = frozenset({"expired-early"})
 
@@ -72,5 +73,13 @@ ABLATIONS: Final = (
         source="NTP's panic threshold (RFC 5905)",
         expected=EARLY,
         patch=Patch(Edit(cluster_time.ClusterTime.resume, "> self._grace_ms", "< 0")),
+    ),
+    Ablation(
+        name="start-marker",
+        safeguard="a log that lacks older segments than it has deleted is corrupt",
+        promise="P11",
+        source="Ganesan et al., FAST 2017",
+        expected=EARLY,
+        patch=Patch(Edit(LogRecovery._check_first_segment, "self._context.has_start_marker and", "False and")),
     ),
 )

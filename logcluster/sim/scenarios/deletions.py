@@ -71,6 +71,25 @@ async def _only_broker_starts_ahead(stage: Stage) -> None:
     _expect_records(stage, 0)
 
 
+async def _loses_first_segment(stage: Stage) -> None:
+    damaged, intact = stage.others(stage.controller())
+    await stage.create_topic("orders", [damaged, intact], segment_ms=1_000, min_insync_replicas=1)
+    writer = await stage.writer()
+    for _ in range(2):
+        await stage.send(writer, "orders", 3)
+        await stage.sleep(1_100)
+    first_path = stage.replica(damaged, "orders").log.files.segments.segments[0].path
+    await stage.machine(damaged).stop()
+    stage.remove_file(damaged, first_path)
+    await stage.running(damaged)
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "both replicas are in sync")
+    await stage.machine(intact).stop()
+    await stage.running(intact)
+    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "the intact replica follows")
+    await stage.sleep(500)
+    _expect_records(stage, intact)
+
+
 async def _clock_is_corrected(stage: Stage) -> None:
     stage.crash(0)
     stage.machine(0).clock.skew_ms = -12 * HOUR_MS
@@ -142,6 +161,15 @@ SCENARIOS: Final = (
         expected=EARLY,
         play=_only_broker_starts_ahead,
         options=StageOptions(brokers=1, settings=SETTINGS),
+    ),
+    Scenario(
+        name="first-segment-lost",
+        title="A broker returns without its oldest segment, and as the leader makes its followers delete theirs",
+        source="Ganesan et al., FAST 2017",
+        safeguard="recovery tells lost segments from deleted ones",
+        ablation="start-marker",
+        expected=EARLY,
+        play=_loses_first_segment,
     ),
     Scenario(
         name="only-clock-corrected",

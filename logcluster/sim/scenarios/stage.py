@@ -167,6 +167,11 @@ class Stage:
         """Allow a leader that lacks committed records. The clients must still find every record in the end."""
         self._invariants.excuse_leaders(self.partition(topic).topic_id)
 
+    def remove_file(self, node: int, path: str) -> None:
+        """Damage a stopped node's disk by removing a file."""
+        self._invariants.note_damage(node, path)
+        self.machine(node).disk.remove(path)
+
     def _on_unexpected(self, what: str, error: BaseException | None) -> None:
         self.find("unexpected-error", f"{what}: {error!r}", "crash")
 

@@ -31,6 +31,7 @@ from logcluster.storage.inspection.files import Files, read_file, read_if_valid,
 from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
 from logcluster.storage.merging import MERGE_FILE
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX, segment_stem
+from logcluster.storage.start_marker import marked_offset
 
 FINDINGS_PER_LOG_MAX: Final = 100
 
@@ -72,11 +73,13 @@ class Checkpoints:
         partitions: by directory name; None if the logs are outside a data directory, or the file is damaged.
         clean_broker_epoch: the epoch in which the broker shut down cleanly; None if it crashed or is running.
         has_rebooted: the machine may have lost unsynced writes since the broker started.
+        has_start_markers: see `RecoveryContext.has_start_marker`.
     """
 
     partitions: dict[str, PartitionCheckpoint] | None = None
     clean_broker_epoch: int | None = None
     has_rebooted: bool = False
+    has_start_markers: bool = False
 
     @classmethod
     def read(cls, files: Files, directory: str) -> Checkpoints:
@@ -90,6 +93,7 @@ class Checkpoints:
             content and {name: PartitionCheckpoint(*values) for name, values in content["partitions"].items()},
             marker.get("broker_epoch"),
             not files.boot_id() or boot.get("boot_id") != files.boot_id(),
+            bool(boot.get("start_markers")),
         )
 
     def of(self, directory: str) -> PartitionCheckpoint | None:
@@ -141,6 +145,7 @@ class _LogCheck:
         self._has_rebooted = checkpoints.has_rebooted
         checkpoint = checkpoints.of(directory)
         self._recovery_point = 0 if checkpoint is None else checkpoint.recovery_point
+        self._start_offset = checkpoint.log_start_offset if checkpoint and checkpoints.has_start_markers else OFFSET_MAX
         is_all_synced = checkpoint is None or checkpoints.clean_broker_epoch is not None
         self._synced_below = OFFSET_MAX if is_all_synced else self._recovery_point
         self._is_contiguous = True
@@ -160,8 +165,12 @@ class _LogCheck:
             return self._result
         try:
             bases = self._list_segments()
+            start_offset = max(self._start_offset, marked_offset(self._files.list(self._directory)))
         except FileNotFoundError:
             return self._result  # the topic was deleted meanwhile
+        if bases and bases[0] > start_offset:
+            problem = "the oldest segments are missing"
+            self._add(Finding(FindingKind.RECORDS, self._path(bases[0]), problem, 0, start_offset, bases[0] - 1))
         if tail_only and self._stored_epochs is not None:
             bases = self._skip_settled(bases, self._stored_epochs)
         merged = (read_if_valid(self._files, self._directory, MERGE_FILE) or {}).get("base_offsets", ())

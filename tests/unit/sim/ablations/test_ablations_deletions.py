@@ -40,3 +40,7 @@ def test_stamps_by_latest_clock():
 
 def test_clock_checked_against_last_run():
     proves("clock-checked-against-last-run", passes("only-broker-starts-ahead"))
+
+
+def test_start_marker():
+    proves("start-marker", passes("first-segment-lost"))
