@@ -36,7 +36,7 @@ class LastRun:
 
     Args:
         broker_epoch: the epoch in which it shut down cleanly, or None if it did not.
-        was_verified: it shut down cleanly, and without `UnverifiedLogs`.
+        was_verified: it shut down cleanly and without `UnverifiedLogs`, and every log that it had is still there.
         checkpoints: by the name of a log's directory; None if the file is damaged.
         boot_id: the machine's current boot ID; empty if unknown.
         last_boot_id: the boot ID during the previous run; None if unknown.
@@ -62,6 +62,7 @@ class LastRun:
         boot_id = filesystem.boot_id()
         boot = _read_boot_file(filesystem, directory)
         checkpoints: dict[str, PartitionCheckpoint] | None
+        is_complete = False  # without the checkpoints, nothing shows that a log is shorter than it was
         try:
             checkpoints = read_partition_checkpoints(filesystem, directory)
         except CorruptLog:
@@ -71,9 +72,11 @@ class LastRun:
             if checkpoints is None:
                 checkpoints = {}
                 write_partition_checkpoints(filesystem, directory, checkpoints)
+            else:
+                is_complete = checkpoints.keys() <= set(filesystem.list(directory))
         return cls(
             broker_epoch=broker_epoch,
-            was_verified=broker_epoch is not None and not marker.get("unverified"),
+            was_verified=is_complete and broker_epoch is not None and not marker.get("unverified"),
             checkpoints=checkpoints,
             boot_id=boot_id,
             last_boot_id=str(boot["boot_id"]) if boot else None,

@@ -10,6 +10,7 @@ from logcluster.core import cluster_time
 from logcluster.node.cluster_time import ClusterTimeKeeper
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.storage.last_run import LastRun
 from logcluster.storage.recovery import LogRecovery
 
 EARLY: Final = frozenset({"expired-early"})
@@ -81,5 +82,13 @@ ABLATIONS: Final = (
         source="Ganesan et al., FAST 2017",
         expected=EARLY,
         patch=Patch(Edit(LogRecovery._check_first_segment, "self._context.has_start_marker and", "False and")),
+    ),
+    Ablation(
+        name="clean-stop-needs-all-logs",
+        safeguard="a broker that lacks a log of its last checkpoint is unverified, even after a clean shutdown",
+        promise="P1",
+        source="Ganesan et al., FAST 2017",
+        expected=frozenset({"lost-write"}),
+        patch=Patch(Edit(LastRun.take, "is_complete and ", "")),
     ),
 )

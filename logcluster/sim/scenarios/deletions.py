@@ -90,6 +90,23 @@ async def _loses_first_segment(stage: Stage) -> None:
     _expect_records(stage, intact)
 
 
+async def _loses_directory(stage: Stage) -> None:
+    damaged, intact = stage.others(stage.controller())
+    await stage.create_topic("orders", [damaged, intact])
+    await stage.send(await stage.writer(), "orders", 3)
+    directory = stage.replica(damaged, "orders").log.directory
+    for node in (intact, damaged):
+        await stage.machine(node).stop()
+    disk = stage.machine(damaged).disk
+    for name in disk.list(directory):
+        stage.remove_file(damaged, f"{directory}/{name}")
+    disk.remove_tree(directory)
+    await stage.running(damaged)
+    await stage.sleep(2_000)
+    stage.expect(stage.leader_of("orders") != damaged, "lost-write", "the replica without a log is the leader")
+    await stage.running(intact)
+
+
 async def _clock_is_corrected(stage: Stage) -> None:
     stage.crash(0)
     stage.machine(0).clock.skew_ms = -12 * HOUR_MS
@@ -170,6 +187,15 @@ SCENARIOS: Final = (
         ablation="start-marker",
         expected=EARLY,
         play=_loses_first_segment,
+    ),
+    Scenario(
+        name="partition-directory-lost",
+        title="A broker returns from a clean shutdown without a partition's directory, and is elected at once",
+        source="Ganesan et al., FAST 2017",
+        safeguard="a clean shutdown vouches only for a data directory that still has all its logs",
+        ablation="clean-stop-needs-all-logs",
+        expected=frozenset({"lost-write"}),
+        play=_loses_directory,
     ),
     Scenario(
         name="only-clock-corrected",

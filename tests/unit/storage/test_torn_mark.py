@@ -60,3 +60,14 @@ def test_the_mark_ends(corrupt, action):
     assert corrupt.manager.torn.end_offsets() == {}
     corrupt.kill()
     assert corrupt.open().torn.end_offsets() == {}
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_clean_stop_verifies_no_log_without_the_checkpoints(storage, is_lost):
+    storage.append(3)
+    storage.manager.unverified.begin([])
+    storage.manager.close(clean=True, broker_epoch=1)
+    if is_lost:
+        storage.disk.remove(f"{storage.root}/checkpoint.json")
+    storage.open().unverified.confirm_clean_stop()
+    assert (storage.key in storage.manager.unverified) == is_lost

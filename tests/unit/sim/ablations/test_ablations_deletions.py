@@ -44,3 +44,7 @@ def test_clock_checked_against_last_run():
 
 def test_start_marker():
     proves("start-marker", passes("first-segment-lost"))
+
+
+def test_clean_stop_needs_all_logs():
+    proves("clean-stop-needs-all-logs", passes("partition-directory-lost"))
