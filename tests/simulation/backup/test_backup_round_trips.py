@@ -190,7 +190,7 @@ def test_records_that_a_rollback_to_a_cold_copy_replaced_are_not_reused(tmp_path
         await send(client, "a", [b"both"])
         await node.stop()
         for copy, values in [(node.copy_disk(), [b"lost"] * 2), (node.copy_disk(), [b"instead"] * count)]:
-            node.restore_disk(copy)
+            node.restore_disk(copy, with_quorum=True)
             node.start()
             await world.sleep_ms(5_000)
             await send(client, "a", values)
