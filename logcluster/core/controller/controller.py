@@ -15,6 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from random import Random
+from typing import Final
+from zlib import crc32
 
 from logcluster.core.controller.alter_partitions import alter_partitions, check_broker_epoch
 from logcluster.core.controller.balance_requests import AdvanceBalance, DecommissionBroker, RebalanceCluster
@@ -64,6 +66,8 @@ from logcluster.core.metadata.records import MetadataRecord, ProducerIdsRecord
 from logcluster.model.invariants import invariant
 from logcluster.model.limits import PRODUCER_ID_BLOCK_SIZE
 from logcluster.model.steps import Steps
+
+SKIPPED_BLOCKS_MAX: Final = 100_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,6 +132,7 @@ class Controller:
             torn_log_wait_ms=config.torn_log_wait_ms,
         )
         self._config = config
+        self._may_be_rolled_back = bool(image.brokers)
         trust = config.trust_synced_logs
         self._bulk_changes = BulkChanges(
             self.state,
@@ -284,6 +289,12 @@ class Controller:
     def _allocate_producer_ids(self, request: AllocateProducerIds) -> Result:
         check_broker_epoch(self.state, request.broker_id, request.broker_epoch)
         first = self.state.image.next_producer_id
+        if self._may_be_rolled_back:
+            # After a rollback to a cold copy, running producers still hold later IDs. A new producer with one of those
+            # would have its batches taken for retries. The incarnation ID is random, and differs after a rollback.
+            self._may_be_rolled_back = False
+            incarnation_id = self.state.image.brokers[request.broker_id].incarnation_id
+            first += crc32(incarnation_id) % SKIPPED_BLOCKS_MAX * PRODUCER_ID_BLOCK_SIZE
         record = ProducerIdsRecord(
             broker_id=request.broker_id,
             broker_epoch=request.broker_epoch,

@@ -201,6 +201,28 @@ def test_records_that_a_rollback_to_a_cold_copy_replaced_are_not_reused(tmp_path
     assert [record[3] for record in restored(tmp_path)["a", 0][2]] == [b"both"] + [b"instead"] * count
 
 
+def test_a_producer_that_outlives_a_rollback_keeps_its_id_to_itself():
+    async def script(world, client):
+        node = world.nodes[0]
+        for topic in "ab":
+            await client.admin.create_topic(topic, partitions=1)
+        await node.stop()
+        copy = node.copy_disk()
+        node.start()
+        await world.sleep_ms(5_000)
+        async with client.producer() as old:
+            await old.send("b", b"rolled back")
+            await node.stop()
+            node.restore_disk(copy, with_quorum=True)
+            node.start()
+            await world.sleep_ms(5_000)
+            await old.send("a", b"old")
+            await send(client, "a", [b"new"])
+        assert [record[3] for record in (await logs_of(client))["a", 0][2]] == [b"old", b"new"]
+
+    play(script)
+
+
 class Meddling:
     """Runs `action` in the middle of the files that a store writes or reads."""
 
