@@ -432,8 +432,8 @@ class QueuesSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """Replication factor of `__queue_state`, applied when the topic is created. It is reduced to the number of brokers
     in a smaller cluster."""
     failure_grace_ms: Milliseconds = 300_000
-    """How long an auto-delete or expiring AMQP queue is kept after a failure that may have cut off its clients. The
-    exclusive queues of a fenced broker are kept for this time or one minute, whichever is shorter."""
+    """How long an auto-delete or expiring AMQP queue, or an MQTT session, is kept after a failure that may have cut off
+    its clients. The exclusive queues of a fenced broker are kept for this time or one minute, whichever is shorter."""
 
 
 class SchedulesSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

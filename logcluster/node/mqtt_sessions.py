@@ -48,6 +48,7 @@ class MqttSessions(Component):
             broker_id=context.node_id,
             incarnation_id=context.incarnation_id,
             settings=lambda: context.settings.current.mqtt,
+            failure_grace_ms=context.config.queues.failure_grace_ms,
             metadata=context.loader,
             channels=context.channels,
             peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),

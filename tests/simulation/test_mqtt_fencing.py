@@ -77,9 +77,8 @@ async def test_a_long_pause_ends_only_connections_with_a_will_and_nothing_to_los
     assert await values(cluster) == [b"queued", b"offline", b"once"]
 
 
-@scenario(partitions=1)
+@scenario(partitions=1, **{"queues.failure_grace_ms": 10_000})
 async def test_a_session_ends_with_the_process_of_its_broker_or_after_the_grace_period(cluster):
-    cluster.monkeypatch.setattr(shard, "OWNER_GRACE_MS", 10_000)
     victim = await bystander_of(cluster, "device")
     for fail, wait_ms in ((cluster.nodes[victim].pause, 13_000), (cluster.nodes[victim].crash, 6_000)):
         await (await cluster.connect("device", victim, will=WILL, **CLEAN)).subscribe("t")

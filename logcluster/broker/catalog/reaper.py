@@ -7,7 +7,7 @@ from typing import Final
 
 from logcluster.broker.catalog.environment import CatalogEnvironment
 from logcluster.broker.catalog.writer import Writer
-from logcluster.core.catalog.absences import Absences
+from logcluster.core.catalog.absences import Absences, fenced_ids
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -27,7 +27,7 @@ class Reaper:
         self._metadata, self._clock = environment.metadata, environment.clock
         self._writer, self._state = writer, writer.state
         self._may_be_fenced, self._has_exited = environment.may_be_fenced, environment.has_exited
-        self._absences = Absences(min(FENCED_GRACE_MS, environment.failure_grace_ms))
+        self._absences = Absences[int](min(FENCED_GRACE_MS, environment.failure_grace_ms))
         self._is_due = False
         self._woken = Signal()
 
@@ -69,7 +69,7 @@ class Reaper:
             await self._woken.until(lambda: self._is_due, CHECK_INTERVAL_MS if is_waiting else None)
 
     def _note_fencing(self) -> None:
-        self._absences.follow(self._metadata.image.brokers, self._clock.monotonic_ms())
+        self._absences.follow(fenced_ids(self._metadata.image.brokers), self._clock.monotonic_ms())
 
     def _is_gone(self, owner: Owner) -> bool:
         now_ms = self._clock.monotonic_ms()

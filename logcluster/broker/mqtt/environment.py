@@ -31,6 +31,7 @@ class MqttEnvironment:
     broker_id: int
     incarnation_id: bytes
     settings: Callable[[], MqttSection]
+    failure_grace_ms: int
     metadata: MetadataLoader
     channels: Channels
     peers: Peers

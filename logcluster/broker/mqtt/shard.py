@@ -14,6 +14,7 @@ from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
+from logcluster.core.catalog.absences import Absences
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.forwarding import Forwarding, Line
@@ -38,9 +39,10 @@ PROGRESS_DELAY_MS: Final = 100
 """Acknowledgements wait this long to be stored together. They are lost only if the listener fails too."""
 DEAD_OWNER_MS: Final = 2_000
 SILENT_OWNER_MS: Final = 30_000
-"""A listener is suspected when its link is lost for this long, or for `DEAD_OWNER_MS` if its broker is fenced."""
-OWNER_GRACE_MS: Final = 5 * 60_000
-"""For this long, a suspicion ends a connection only to publish its will, and only if no queued message is lost."""
+"""A listener is suspected when its link is lost for this long, or for `DEAD_OWNER_MS` if its broker is fenced.
+
+During `queues.failure_grace_ms`, that ends a connection only to publish its will, and only if no message is lost.
+"""
 PROBE_TIMEOUT_MS: Final = 500
 ITEMS_PER_TURN: Final = 250
 LOADS_MAX: Final = 8
@@ -67,7 +69,7 @@ class SessionShard:
         self._due: dict[Inbox, None] = {}
         self._is_saving = self._is_stopped = False
         self._store_reads = asyncio.Semaphore(LOADS_MAX)
-        self._orphaned_ms: dict[Session, int] = {}
+        self._absences = Absences[Session](access.environment.failure_grace_ms)
         self._drops_log, self._logged_drops = LogRateLimit(self._clock, DROPS_LOG_INTERVAL_MS), 0
 
     async def start(self) -> None:
@@ -100,7 +102,7 @@ class SessionShard:
         self.sessions.discard()
         self.dispatching.discard()
         self._due.clear()
-        self._orphaned_ms.clear()
+        self._absences.follow((), 0)
         self.evictions.discard()
 
     def spawn(self, work: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
@@ -223,24 +225,24 @@ class SessionShard:
             await self._clock.sleep_ms(TICK_MS)
 
     async def _end_lost_connections(self) -> None:
-        sessions, now_ms, since = self.sessions, self._clock.monotonic_ms(), self._orphaned_ms
-        since = self._orphaned_ms = {session: since.get(session, now_ms) for session in sessions.orphans}
+        orphans, now_ms, absences = list(self.sessions.orphans), self._clock.monotonic_ms(), self._absences
+        absences.follow(orphans, now_ms)
         brokers, ended_count = self.environment.metadata.image.brokers, 0
         refuses: dict[int, bool] = {}
-        for session, since_ms in list(since.items()):
-            owner, lost_ms = session.record.owner, now_ms - since_ms
+        for session in orphans:
+            owner, lost_ms = session.record.owner, absences.duration_ms(session, now_ms)
             if owner is None or lost_ms < DEAD_OWNER_MS or session in self.evictions.pending:
                 continue
             broker = brokers.get(owner.broker_id)
-            if broker is None or broker.incarnation_id != owner.incarnation_id or lost_ms >= OWNER_GRACE_MS:
+            if broker is None or broker.incarnation_id != owner.incarnation_id or absences.is_overdue(session, now_ms):
                 is_over = True
-            elif session.record.will is not None and session.survives_for(OWNER_GRACE_MS):
+            elif session.record.will is not None and session.survives_for(absences.grace_ms):
                 is_over = broker.is_fenced or lost_ms >= SILENT_OWNER_MS
             else:
                 if owner.broker_id not in refuses:
                     refuses[owner.broker_id] = broker.is_fenced and await self._refuses_connections(broker)
                 is_over = refuses[owner.broker_id]
-            if is_over and session in since and session.record.owner == owner:
+            if is_over and session in absences and session.record.owner == owner:
                 probe("mqtt.session.owner_lost")
                 self.evictions.evict(session)
                 if (ended_count := ended_count + 1) % ITEMS_PER_TURN == 0:
@@ -248,7 +250,7 @@ class SessionShard:
 
     def note_attached(self, session: Session) -> None:
         """A session has a reader again."""
-        self._orphaned_ms.pop(session, None)
+        self._absences.end(session)
 
     async def _refuses_connections(self, broker: BrokerRegistration) -> bool:
         """Whether a broker's process has exited. The port of a paused one stays open."""

@@ -44,7 +44,7 @@ REASONS: Final[Mapping[EndReason, DeadLetterReason]] = {
 
 
 @dataclass(slots=True)
-class _Lane:
+class _Attempts:
     """The attempts to serve one target. It exists while a batch is in flight, and after a failure."""
 
     sent_ms: int | None = None
@@ -89,7 +89,7 @@ class RoutingTask:
         self._failure: LogClusterError | None = None
         self._reported: LogClusterError | None = None
         self._called_ms: int | None = None
-        self._lanes: dict[str, _Lane] = {}
+        self._attempts: dict[str, _Attempts] = {}
         self._woken = Signal()
         environment.scope.spawn(self._run(), name=f"route-{queue.partition}")
 
@@ -98,7 +98,7 @@ class RoutingTask:
         """Why some or all records cannot be routed at present."""
         if not self.is_running:
             return None
-        times_ms = [self._called_ms, *(lane.sent_ms for lane in self._lanes.values())]
+        times_ms = [self._called_ms, *(attempts.sent_ms for attempts in self._attempts.values())]
         slow_ms = self._environment.clock.monotonic_ms() - SLOW_MS
         if self._reported is not None or not any(time_ms is not None and time_ms <= slow_ms for time_ms in times_ms):
             return self._reported
@@ -129,14 +129,16 @@ class RoutingTask:
                     self._note()
         finally:
             self.is_running, self._failure, self._reported = False, None, None
-            self._lanes.clear()
+            self._attempts.clear()
             # The traceback of a failure can keep this object alive in a reference cycle.
             del self._ended, self._keep, self._on_change
 
     def _note(self) -> None:
-        lanes = self._ended.routes.lanes
-        self._lanes = {name: lane for name, lane in self._lanes.items() if name in lanes or lane.sent_ms is not None}
-        error = self._failure or next((lane.failure for lane in self._lanes.values() if lane.failure), None)
+        backlogs = self._ended.routes.backlogs
+        self._attempts = {
+            name: one for name, one in self._attempts.items() if name in backlogs or one.sent_ms is not None
+        }
+        error = self._failure or next((one.failure for one in self._attempts.values() if one.failure), None)
         before, self._reported = self._reported, error
         group, partition = self._queue.group, self._partition
         if not self.is_running:
@@ -149,19 +151,19 @@ class RoutingTask:
     async def _step(self) -> None:
         """Send one batch to each target that is behind, and then the next new letters; or wait until that is due."""
         routes, now_ms = self._ended.routes, self._environment.clock.monotonic_ms()
-        idle = {name: lane for name in routes.lanes if (lane := self._lanes.get(name, _Lane())).sent_ms is None}
-        times_ms = [lane.retry_ms for lane in idle.values()]
+        idle = {name: one for name in routes.backlogs if (one := self._attempts.get(name, _Attempts())).sent_ms is None}
+        times_ms = [attempts.retry_ms for attempts in idle.values()]
         if routes.may_address:
-            sent = [lane.sent_ms for lane in self._lanes.values() if lane.is_awaited and lane.sent_ms is not None]
+            sent = [one.sent_ms for one in self._attempts.values() if one.is_awaited and one.sent_ms is not None]
             times_ms.append(max(sent) + PATIENCE_MS if sent else 0)
         is_new_due = routes.may_address and times_ms[-1] <= now_ms
         if not times_ms or min(times_ms) > now_ms:
             await self._woken.wait(min(times_ms) - now_ms if times_ms else None)
             return
         self._called_ms = now_ms
-        for target, lane in idle.items():
-            if lane.retry_ms <= now_ms and self.is_running:
-                await self._catch_up(target, lane.count_max)
+        for target, attempts in idle.items():
+            if attempts.retry_ms <= now_ms and self.is_running:
+                await self._catch_up(target, attempts.count_max)
         if is_new_due and self.is_running:
             await self._route_next()
         self._called_ms = None
@@ -187,7 +189,7 @@ class RoutingTask:
         batches: dict[str, dict[int, Message]] = {}
         for offset, (message, targets) in zip(offsets, addressed, strict=True):
             for target in targets if offset in routes.unaddressed else ():
-                if target not in routes.lanes and target not in self._lanes:
+                if target not in routes.backlogs and target not in self._attempts:
                     batches.setdefault(target, {})[offset] = message
         self._ended.address((offset, targets) for offset, (_, targets) in zip(offsets, addressed, strict=True))
         self._on_change()
@@ -207,14 +209,14 @@ class RoutingTask:
             return
         if receipts is None:
             self._ended.settle_copies(target, offsets, is_stored=False)
-            self._lanes.pop(target, None)
+            self._attempts.pop(target, None)
             self._on_change()
             return
-        lane = self._lanes.setdefault(target, _Lane())
-        lane.sent_ms, lane.is_awaited = self._environment.clock.monotonic_ms(), is_awaited
-        self._environment.scope.spawn(self._settle(target, lane, offsets, receipts), name="route-receipts")
+        attempts = self._attempts.setdefault(target, _Attempts())
+        attempts.sent_ms, attempts.is_awaited = self._environment.clock.monotonic_ms(), is_awaited
+        self._environment.scope.spawn(self._settle(target, attempts, offsets, receipts), name="route-receipts")
 
-    async def _settle(self, target: str, lane: _Lane, offsets: Sequence[int], receipts: Receipts) -> None:
+    async def _settle(self, target: str, attempts: _Attempts, offsets: Sequence[int], receipts: Receipts) -> None:
         errors = dict(zip(offsets, await receipts(), strict=True))
         if not self.is_running:
             return
@@ -222,15 +224,15 @@ class RoutingTask:
         doubtful = [offset for offset, error in errors.items() if error is not None and not error.definite]
         self._ended.maybe_routed.update(filter(self._ended.routes.__contains__, doubtful))
         self._ended.settle_copies(target, stored)
-        lane.sent_ms, lane.failure = None, next(filter(None, errors.values()), None)
-        if lane.failure is None:
-            del self._lanes[target]
+        attempts.sent_ms, attempts.failure = None, next(filter(None, errors.values()), None)
+        if attempts.failure is None:
+            del self._attempts[target]
         else:
             # A target that takes nothing is probed with one letter, which also bounds the duplicates of a timeout.
-            lane.count_max = min(2 * len(stored) + 1, LETTERS_MAX)
-            lane.pause_ms = PAUSE_MS_MIN if stored else lane.pause_ms
-            lane.retry_ms = self._environment.clock.monotonic_ms() + lane.pause_ms
-            lane.pause_ms = min(2 * lane.pause_ms, PAUSE_MS_MAX)
+            attempts.count_max = min(2 * len(stored) + 1, LETTERS_MAX)
+            attempts.pause_ms = PAUSE_MS_MIN if stored else attempts.pause_ms
+            attempts.retry_ms = self._environment.clock.monotonic_ms() + attempts.pause_ms
+            attempts.pause_ms = min(2 * attempts.pause_ms, PAUSE_MS_MAX)
         self._on_change()
         self.wake()
 

@@ -76,7 +76,7 @@ class ConsumerOptions(NamedTuple):
     """Consumers with a lower priority receive messages only while no consumer with a higher one has credit."""
 
 
-class Ties(NamedTuple):
+class Dependents(NamedTuple):
     """What depends on a queue, apart from the messages and consumers that are counted."""
 
     letter_count: int = 0
@@ -101,7 +101,7 @@ class Consuming(Protocol):
     async def count(self, queue: NamedQueue, *, is_use: bool = False) -> QueueCounts:
         """Count messages and consumers. `is_use` restarts the queue's `expires_ms`."""
 
-    async def ties(self, queue: NamedQueue, *, checks_brokers: bool) -> Ties:
+    async def dependents(self, queue: NamedQueue, *, checks_brokers: bool) -> Dependents:
         """Give dead letters a moment to leave a queue that is about to be deleted, and return what depends on it."""
 
     async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:

@@ -15,7 +15,15 @@ from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.broker.relay.carriers import Carrier, light_name
 from logcluster.broker.relay.dead_letters import DeadLetterRouter, MakeLetter
 from logcluster.broker.relay.light_queues import LightQueues, light_key, not_found
-from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Consuming, Fetcher, Receiver, Ties
+from logcluster.broker.relay.ports import (
+    Confirmation,
+    Consumer,
+    ConsumerOptions,
+    Consuming,
+    Dependents,
+    Fetcher,
+    Receiver,
+)
 from logcluster.broker.relay.publishing import Publisher, resolved
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.named_queues import amqp_standby_source
@@ -172,9 +180,13 @@ class BrokerRelay:
                 raise not_found(queue.virtual_host, queue.name) from None
             raise
 
-    async def ties(self, queue: NamedQueue, *, checks_brokers: bool) -> Ties:
-        """See `Consuming.ties`."""
-        return await self._durable.ties(queue, checks_brokers=checks_brokers) if queue.owner is None else Ties()
+    async def dependents(self, queue: NamedQueue, *, checks_brokers: bool) -> Dependents:
+        """See `Consuming.dependents`."""
+        return (
+            await self._durable.dependents(queue, checks_brokers=checks_brokers)
+            if queue.owner is None
+            else Dependents()
+        )
 
     async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
         """See `Consuming.await_transactions`."""

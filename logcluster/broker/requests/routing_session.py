@@ -225,18 +225,18 @@ class RoutingSession:
                 if await self._environment.count_delayed(queue.topic, queue.topic_id):
                     raise self._not_empty(name, "it has delayed messages; `logcluster schedule ls` shows them")
                 await self._relay.await_transactions(queue, refusal=f"queue '{name}' was not deleted")
-            ties = await self._relay.ties(queue, checks_brokers=if_unused)
+            dependents = await self._relay.dependents(queue, checks_brokers=if_unused)
             counts = await self._relay.count(queue)
         except QueueNotFound:
             return 0
         if if_unused and counts.consumer_count:
             raise PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' in use", hint="")
-        if if_unused and ties.may_have_consumers:
+        if if_unused and dependents.may_have_consumers:
             raise PreconditionFailed(
                 f"queue '{name}' in vhost '{self.virtual_host}' may be in use through a broker that does not respond",
                 hint="check the brokers with `logcluster cluster health`",
             )
-        if if_empty and (counts.ready_count or counts.unacknowledged_count or ties.letter_count):
+        if if_empty and (counts.ready_count or counts.unacknowledged_count or dependents.letter_count):
             hint = (
                 "" if counts.ready_count else "it has unacknowledged messages, or dead letters that wait for a target"
             )

@@ -1,38 +1,49 @@
-"""How long brokers have been fenced. A fenced broker may only be paused or cut off, and still have its clients."""
+"""How long brokers or connections have been absent. One that is only paused or cut off may still have its clients."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Iterable, Mapping
+from typing import Generic, TypeVar
 
 from logcluster.core.metadata.registrations import BrokerRegistration
 
+Key = TypeVar("Key", bound=Hashable)
 
-class Absences:
-    """Times each fenced broker from the moment that the observer learned of its fencing.
 
-    Args:
-        grace_ms: the time after which the clients of a fenced broker count as gone.
+class Absences(Generic[Key]):
+    """Times each absence from the moment that the observer learned of it.
+
+    Attributes:
+        grace_ms: the time after which the clients of an absent party count as gone.
     """
 
     def __init__(self, grace_ms: int) -> None:
-        self._grace_ms = grace_ms
-        self._fenced_ms: dict[int, int] = {}
+        self.grace_ms = grace_ms
+        self._since_ms: dict[Key, int] = {}
 
-    def __contains__(self, broker_id: int) -> bool:
-        return broker_id in self._fenced_ms
+    def __contains__(self, key: Key) -> bool:
+        return key in self._since_ms
 
-    def follow(self, brokers: Mapping[int, BrokerRegistration], now_ms: int) -> None:
-        """Note the registrations of all brokers."""
-        self._fenced_ms = {
-            broker_id: self._fenced_ms.get(broker_id, now_ms)
-            for broker_id, broker in brokers.items()
-            if broker.is_fenced
-        }
+    def follow(self, absent: Iterable[Key], now_ms: int) -> None:
+        """Note all that are absent now."""
+        self._since_ms = {key: self._since_ms.get(key, now_ms) for key in absent}
+
+    def end(self, key: Key) -> None:
+        """Note a return."""
+        self._since_ms.pop(key, None)
 
     def restart(self, now_ms: int) -> None:
-        """The observer is out of contact itself, so it may have missed a broker's return."""
-        self._fenced_ms = dict.fromkeys(self._fenced_ms, now_ms)
+        """The observer is out of contact itself, so it may have missed a return."""
+        self._since_ms = dict.fromkeys(self._since_ms, now_ms)
 
-    def is_overdue(self, broker_id: int, now_ms: int) -> bool:
-        """Whether a broker has been fenced for the whole grace period."""
-        return broker_id in self._fenced_ms and now_ms - self._fenced_ms[broker_id] >= self._grace_ms
+    def duration_ms(self, key: Key, now_ms: int) -> int:
+        """Return the length of an absence, or 0 if there is none."""
+        return now_ms - self._since_ms.get(key, now_ms)
+
+    def is_overdue(self, key: Key, now_ms: int) -> bool:
+        """Whether an absence has lasted for the whole grace period."""
+        return key in self and self.duration_ms(key, now_ms) >= self.grace_ms
+
+
+def fenced_ids(brokers: Mapping[int, BrokerRegistration]) -> list[int]:
+    return [broker_id for broker_id, broker in brokers.items() if broker.is_fenced]

@@ -196,7 +196,7 @@ class EndedRecords:
     def to_route(self, count_max: int, target: str | None = None) -> dict[int, EndReason]:
         """The next records that a target lacks, or else the next unaddressed ones. Store their ends first."""
         kept, routes = self._backlog.delivery_states.kept, self.routes
-        offsets = islice(routes.unaddressed if target is None else routes.lanes.get(target, ()), count_max)
+        offsets = islice(routes.unaddressed if target is None else routes.backlogs.get(target, ()), count_max)
         return {offset: reason for offset in offsets if (reason := kept[offset].end_reason) is not None}
 
     def address(self, addressed: Iterable[tuple[int, Sequence[str]]]) -> None:

@@ -1,4 +1,4 @@
-"""The ended records that wait for the router. Each target has its own lane, so that none waits for another."""
+"""The ended records that wait for the router. Each target has its own backlog, so that none waits for another."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ class Routes:
 
     Attributes:
         unaddressed: the records whose targets are not known yet, in the order in which they ended.
-        lanes: the records that each target lacks, in the same order. No lane is empty.
+        backlogs: the records that each target lacks, in the same order. No backlog is empty.
     """
 
-    __slots__ = ("_copy_count", "_owed", "_served", "lanes", "unaddressed")
+    __slots__ = ("_copy_count", "_owed", "_served", "backlogs", "unaddressed")
 
     def __init__(self) -> None:
         self.unaddressed: OrderedDict[int, None] = OrderedDict()
-        self.lanes: dict[str, OrderedDict[int, None]] = {}
+        self.backlogs: dict[str, OrderedDict[int, None]] = {}
         self._owed: dict[int, list[str]] = {}
         self._served: set[int] = set()
         self._copy_count = 0
@@ -50,21 +50,21 @@ class Routes:
             self._served.add(offset)
 
     def address(self, offset: int, targets: Sequence[str]) -> None:
-        """Put an unaddressed record into the lanes of its targets, of which there must be at least one."""
+        """Put an unaddressed record into the backlogs of its targets, of which there must be at least one."""
         del self.unaddressed[offset]
         self._owed[offset] = list(targets)
         self._copy_count += len(targets)
         for target in targets:
-            if target not in self.lanes:
-                self.lanes[target] = OrderedDict()
-            self.lanes[target][offset] = None
+            if target not in self.backlogs:
+                self.backlogs[target] = OrderedDict()
+            self.backlogs[target][offset] = None
 
     def settle(self, offset: int, target: str, *, is_stored: bool) -> Sequence[str] | None:
         """A target has stored its copy, or no longer exists. Return the remaining targets; None if nothing changes.
 
         A record that has lost all its targets before any stored it is addressed again, and also returns None.
         """
-        if offset not in self.lanes.get(target, ()):
+        if offset not in self.backlogs.get(target, ()):
             return None
         self._leave(offset, target)
         remaining = self._owed[offset]
@@ -86,8 +86,8 @@ class Routes:
             self._leave(offset, target)
 
     def _leave(self, offset: int, target: str) -> None:
-        lane = self.lanes[target]
-        del lane[offset]
+        backlog = self.backlogs[target]
+        del backlog[offset]
         self._copy_count -= 1
-        if not lane:
-            del self.lanes[target]
+        if not backlog:
+            del self.backlogs[target]

@@ -73,9 +73,9 @@ ABLATIONS: Final = (
         patch=Patch(
             Edit(
                 RoutingTask._send,
-                "lane = self._lanes.setdefault(target, _Lane())",
+                "attempts = self._attempts.setdefault(target, _Attempts())",
                 "self._ended.settle_copies(target, offsets)\n    self._on_change()\n"
-                "    lane = self._lanes.setdefault(target, _Lane())",
+                "    attempts = self._attempts.setdefault(target, _Attempts())",
             )
         ),
     ),
@@ -113,7 +113,7 @@ ABLATIONS: Final = (
         source="AMQP 0-9-1: an exclusive queue is deleted when its connection closes",
         expected=frozenset({"routing-deleted-in-use"}),
         profile="long-pauses",
-        patch=Patch(Edit(Absences.is_overdue, ">= self._grace_ms", ">= 0")),
+        patch=Patch(Edit(Absences.is_overdue, ">= self.grace_ms", ">= 0")),
     ),
     Ablation(
         name="lane-per-target",
@@ -123,8 +123,8 @@ ABLATIONS: Final = (
         expected=frozenset({"routing-starved"}),
         profile="routing",
         patch=Patch(
-            Edit(RoutingTask._step, "if routes.may_address:", "if routes.may_address and not routes.lanes:"),
-            Edit(RoutingTask._step, "is_new_due = routes.may_address", "is_new_due = not routes.lanes"),
+            Edit(RoutingTask._step, "if routes.may_address:", "if routes.may_address and not routes.backlogs:"),
+            Edit(RoutingTask._step, "is_new_due = routes.may_address", "is_new_due = not routes.backlogs"),
         ),
     ),
     Ablation(

@@ -90,11 +90,13 @@ class Device:
 
 
 class MqttCluster(Relays):
-    """`settings` are those of the `mqtt` section."""
+    """`settings` are those of the `mqtt` section, unless they name another."""
 
     def __init__(self, seed=1, **settings):
         settings = {"partitions": 2, **settings}
-        super().__init__(seed, settings={f"mqtt.{key}": value for key, value in settings.items()})
+        super().__init__(
+            seed, settings={key if "." in key else f"mqtt.{key}": value for key, value in settings.items()}
+        )
 
     def component(self, broker_id):
         return self.nodes[broker_id].node.components.require(MqttSessions)

@@ -18,7 +18,7 @@ from logcluster.broker.relay.consuming.link import Link
 from logcluster.broker.relay.consuming.messages import Operation
 from logcluster.broker.relay.consuming.roll_call import ROLL_CALL_MS
 from logcluster.broker.relay.consuming.subscribers import Listener
-from logcluster.broker.relay.ports import Consumer, ConsumerOptions, Fetcher, Receiver, Ties
+from logcluster.broker.relay.ports import Consumer, ConsumerOptions, Dependents, Fetcher, Receiver
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import check_writable, standby_source_of
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError, QueueNotFound
@@ -101,15 +101,15 @@ class DurableConsuming:
             consumer_count=event.consumer_count,
         )
 
-    async def ties(self, queue: NamedQueue, *, checks_brokers: bool) -> Ties:
-        """See `Consuming.ties`."""
+    async def dependents(self, queue: NamedQueue, *, checks_brokers: bool) -> Dependents:
+        """See `Consuming.dependents`."""
         counts_letters = queue.options.dead_letter_exchange is not None
         if not (counts_letters or checks_brokers) or standby_source_of(self._topic(queue)):
-            return Ties()
+            return Dependents()
         attachment = self._attachment(queue)
         operation = Operation(kind=Operation.KIND_COUNT, counts_letters=counts_letters, checks_brokers=checks_brokers)
         event = await attachment.call(attachment.request(operation))
-        return Ties(event.letter_count, event.may_have_consumers)
+        return Dependents(event.letter_count, event.may_have_consumers)
 
     async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
         """See `Consuming.await_transactions`. The leader does not wait, because that would hold up the consumers."""

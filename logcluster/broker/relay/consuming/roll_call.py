@@ -11,7 +11,7 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.relay.consuming.environment import Environment
-from logcluster.core.catalog.absences import Absences
+from logcluster.core.catalog.absences import Absences, fenced_ids
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
@@ -31,7 +31,7 @@ class RollCall:
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
         self._task: asyncio.Task[None] | None = None
-        self._absences = Absences(environment.failure_grace_ms)
+        self._absences = Absences[int](environment.failure_grace_ms)
 
     def invalidate(self) -> None:
         """This broker may have gained a leadership."""
@@ -45,7 +45,8 @@ class RollCall:
 
     def follow_brokers(self) -> None:
         """The registration of a broker has changed."""
-        self._absences.follow(self._environment.loader.image.brokers, self._environment.clock.monotonic_ms())
+        environment = self._environment
+        self._absences.follow(fenced_ids(environment.loader.image.brokers), environment.clock.monotonic_ms())
 
     async def is_complete(self) -> bool:
         """Ask again, and return whether every broker that may have clients has attached their consumers."""
