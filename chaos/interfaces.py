@@ -38,6 +38,7 @@ CAPABILITIES: Final = (
     "bit-flip",
     "clock-jump",
     "wipe",
+    "old-disk",
     "client-kill",
     "client-pause",
     "ablation",
@@ -142,6 +143,14 @@ class Target(Protocol):
 
     async def wipe(self, broker_id: int) -> None:
         """Replace the disk of a stopped broker by an empty one."""
+        ...
+
+    async def copy_disk(self, broker_id: int) -> None:
+        """Keep a copy of the disk of a paused or stopped broker, as a snapshot of its machine would."""
+        ...
+
+    async def restore_disk(self, broker_id: int) -> None:
+        """Replace the disk of a stopped broker by its copy."""
         ...
 
     # Versions.

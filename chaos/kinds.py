@@ -118,6 +118,21 @@ async def _wipe(active: ActiveFault) -> str:
     return "killed, and its disk replaced by an empty one"
 
 
+async def _old_disk(active: ActiveFault) -> str:
+    """All brokers go down together, so the controller still counts the old copy among the eligible replicas."""
+    target, broker_id = active.target, active.brokers[0]
+    active.undo.append(lambda: _restart_missing(target))
+    await target.pause(broker_id)
+    try:
+        await target.copy_disk(broker_id)
+    finally:
+        await target.resume(broker_id)
+    await asyncio.sleep(float(active.options["pause_s"]))
+    await asyncio.gather(*(target.kill(other) for other in target.broker_ids if target.is_running(other)))
+    await target.restore_disk(broker_id)
+    return f"all brokers killed; this one returns with a copy of its disk that is {active.options['pause_s']} s old"
+
+
 async def _lost_voter(active: ActiveFault) -> str:
     """As the manual says it: the node is started on its empty disk, then the command replaces the voter."""
 
@@ -336,6 +351,12 @@ KINDS: Final[Mapping[str, Kind]] = {
     "pause": Kind("paused with SIGSTOP, then resumed", "pause", _pause),
     "power-loss": Kind("loses power and all unsynced data", "power-loss", _power_loss),
     "wipe": Kind("killed, and its disk replaced by an empty one", "wipe", _wipe),
+    "old-disk": Kind(
+        "all brokers are killed; this one returns with an older copy of its disk",
+        "old-disk",
+        _old_disk,
+        {"pause_s": 8.0},
+    ),
     "lost-voter": Kind("loses its disk, and is then replaced as a voter with `quorum replace`", "wipe", _lost_voter),
     "restart-storm": Kind("killed and restarted repeatedly", "kill", _restart_storm, {"rounds": 5, "pause_s": 0.5}),
     "rolling-restart": Kind("every broker is restarted in turn", "terminate", _rolling_restart, {"pause_s": 1.0}),

@@ -29,11 +29,12 @@ BESIDE: Final = (
     ("resets", "leader", 1.0),
     ("delay", "random", 4.0),
     ("slow-disk", "leader", 4.0),
+    ("clock-jump", "random", 4.0),
     ("client-kill", "clients", 0.1),
     ("client-pause", "clients", 3.0),
 )
 """Kind, role, seconds. Pauses and cuts look like slowness until a session expires, so they would break the availability
-bound; `pauses-and-cuts` covers them. A clock jump would legitimately expire MQTT sessions and end SQS delays."""
+bound; `pauses-and-cuts` covers them."""
 OPTIONS: Final[dict[str, dict[str, Any]]] = {"slow-disk": {"delay_ms": 3}}
 """Slow, but not too slow for the rate: of writes that take 30 ms, one after the other, a second has 33."""
 
@@ -50,6 +51,7 @@ def soak_scenario(hours: float, seed: int, *, secure: bool = True) -> Scenario:
         command=f"soak --hours {hours:g}" + ("" if secure else " --no-secure"),
         duration_s=duration_s,
         brokers=4,
+        machines=4,  # the brokers of one machine would have one vote on the time
         # At these rates the default caches would still be filling after hours, which looks like a leak.
         # Default segments would never roll or be compacted, and each recovery would scan all data of the run.
         settings={"data": {"tail_cache_bytes_max": 64 << 10, "segment_bytes_max": 512 << 10}},

@@ -56,7 +56,7 @@ class ContainerTarget:
         """What this host allows; nothing without an engine."""
         if why := why_no_engine():
             return capabilities(dict.fromkeys(CAPABILITIES, why))
-        inside = ("power-loss", "slow-disk", "io-error", "clock-jump", "disk-full", "ablation")
+        inside = ("power-loss", "slow-disk", "io-error", "clock-jump", "disk-full", "ablation", "old-disk")
         unsupported = {**dict.fromkeys(inside, _INSIDE), **dict.fromkeys(("delay", "bandwidth"), _NETEM)}
         unsupported["object-store"] = STORE_ON_LOOPBACK
         unsupported["upgrade"] = _ONE_IMAGE
@@ -248,6 +248,12 @@ class ContainerTarget:
         if self.is_running(broker_id):
             raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await empty(self._data(broker_id))
+
+    async def copy_disk(self, broker_id: int) -> None:
+        raise FaultFailed(_INSIDE)
+
+    async def restore_disk(self, broker_id: int) -> None:
+        raise FaultFailed(_INSIDE)
 
     def runs_release(self, broker_id: int) -> bool:
         return False

@@ -223,6 +223,12 @@ class PodTarget:
         if (pod := await self._pods.find(broker_id)) is not None:
             await self._delete(broker_id, pod, is_abrupt=True)
 
+    async def copy_disk(self, broker_id: int) -> None:
+        raise FaultFailed(_INSIDE)
+
+    async def restore_disk(self, broker_id: int) -> None:
+        raise FaultFailed(_INSIDE)
+
     def runs_release(self, broker_id: int) -> bool:
         return False
 

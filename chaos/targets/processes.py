@@ -11,6 +11,7 @@ Everything is in `directory`; only where its path is too long for a socket's, th
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import signal
@@ -285,6 +286,18 @@ class ProcessTarget:
             raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await empty(data)
         self._wiped.add(broker_id)
+
+    async def copy_disk(self, broker_id: int) -> None:
+        data = self._plan(broker_id).data_directory
+        await asyncio.to_thread(shutil.copytree, data, data.with_suffix(".copy"))
+
+    async def restore_disk(self, broker_id: int) -> None:
+        data = self._plan(broker_id).data_directory
+        if self.is_running(broker_id):
+            raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
+        await empty(data)
+        await asyncio.to_thread(shutil.copytree, data.with_suffix(".copy"), data, dirs_exist_ok=True)
+        await asyncio.to_thread(shutil.rmtree, data.with_suffix(".copy"))
 
     def runs_release(self, broker_id: int) -> bool:
         return broker_id in self._running.other_code

@@ -122,6 +122,14 @@ async def test_a_voter_that_lost_its_disk_is_started_and_then_replaced_by_the_co
     assert cast("FakeClients", made.clients).commands == [("cluster", "quorum", "replace", "2", "--wait")]
 
 
+async def test_an_old_disk_is_copied_during_a_pause_and_restored_while_all_brokers_are_down() -> None:
+    target = FakeTarget()
+    await strike("old-disk", [2], target)
+    assert [(name, *arguments) for name, arguments, _ in target.calls] == [
+        ("pause", 2), ("copy_disk", 2), ("resume", 2), ("kill", 0), ("kill", 1), ("kill", 2), ("restore_disk", 2),
+    ]  # fmt: skip
+
+
 @pytest.mark.parametrize("kind", ["restart-storm", "rolling-restart"])
 async def test_what_fails_halfway_leaves_nobody_down(kind: str) -> None:
     """A broker that is down at the end counts as one that ended by itself."""
