@@ -15,6 +15,7 @@ from typing import Protocol, TypeAlias, TypeVar
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.metadata.pauses import late_request
 from logcluster.model.errors import Disconnected, LogClusterError, RequestTimedOut
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.clock import Clock
@@ -80,6 +81,7 @@ class Peers:
         timeout_ms: int,
         is_retriable: Callable[[LogClusterError], bool] = lambda error: error.retriable,
         on_retry: Callable[[], None] = lambda: None,
+        is_late: Callable[[], bool] = lambda: False,
     ) -> Response:
         """Send a request until it succeeds, fails permanently or times out. The request must be safe to repeat.
 
@@ -87,6 +89,7 @@ class Peers:
             locate: returns the current leader. Its errors count as failed attempts.
             local, remote: see `call_once`.
             on_retry: called before every pause between attempts.
+            is_late: no attempt is made once this is true; see `PauseDetector.watch`.
 
         Raises:
             LogClusterError: the error of the last attempt, or `policy.unknown_outcome` if that error is definite and
@@ -97,6 +100,8 @@ class Peers:
         attempt_ms_max = timeout_ms if policy.attempt_timeout_ms is None else policy.attempt_timeout_ms
         may_be_applied = False
         while True:
+            if is_late():
+                raise late_request(policy.unknown_outcome) if may_be_applied else late_request()
             attempt_ms = max(1, min(deadline_ms - self._clock.monotonic_ms(), attempt_ms_max))
             try:
                 return await self.call_once(await locate(), local=local, remote=remote, timeout_ms=attempt_ms)

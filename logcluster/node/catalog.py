@@ -38,6 +38,7 @@ class CatalogComponent(Component):
             turns=context.turns,
             on_fault=context.on_fault,
             may_be_fenced=context.lifecycle.may_be_fenced,
+            pauses=context.lifecycle.pauses,
             failure_grace_ms=context.config.queues.failure_grace_ms,
             has_exited=self._has_exited,
             change_metadata=self._change_metadata,

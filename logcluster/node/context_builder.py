@@ -187,7 +187,7 @@ class ContextBuilder:
         )
 
     def _admin_requests(self, hosted: HostedReplicas, access: Access) -> AdminRequests:
-        return AdminRequests(
+        requests = AdminRequests(
             broker_id=self._environment.config.node.id,
             driver=self._quorum.controller,
             client=self._broker.client,
@@ -205,6 +205,8 @@ class ContextBuilder:
                 clock=self._environment.clock,
             ),
         )
+        requests.pauses = self._broker.lifecycle.pauses
+        return requests
 
     def _newest_image(self) -> MetadataImage:
         image, controller = self._broker.loader.image, self._quorum.controller

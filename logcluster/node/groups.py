@@ -69,7 +69,9 @@ class Groups(Component):
             add_to_transaction=context.add_to_transaction,
             sweep_interval_ms=section.offsets_retention_check_interval_ms,
         )
-        self.forwarder = GroupForwarder(self.host, context.channels, broker_id=context.node_id, clock=clock)
+        self.forwarder = GroupForwarder(
+            self.host, context.channels, broker_id=context.node_id, clock=clock, pauses=context.lifecycle.pauses
+        )
         shares = ShareGroups(session_timeout_ms=section.session_timeout_ms, members_max=section.members_max)
         self.share_members = LocalShareMembers(
             shares,

@@ -36,6 +36,7 @@ class LeasesComponent(Component):
             image=context.image,
             clock=context.clock,
             scope=self._scope,
+            pauses=context.lifecycle.pauses,
         )
 
     def add_services(self, server: RpcServer) -> None:

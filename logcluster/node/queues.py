@@ -91,7 +91,7 @@ class Queues(Component):
             self.host, on_deleted=context.replicas.note_trimmed, unheld_offset=context.replicas.unheld_offset
         )
         context.replicas.hosted.on_leadership = self.supervisors.on_leadership
-        self.everywhere = AllQueues(context.channels, image=context.image)
+        self.everywhere = AllQueues(context.channels, image=context.image, pauses=context.lifecycle.pauses)
         self._scope = TaskScope("queues", on_fault=context.on_fault)
         guard = RetentionGuard(
             self.host, states=self.states, has_queues=self._has_queues, clock=clock, scope=self._scope

@@ -39,6 +39,7 @@ class RelayComponent(Component):
             Environment(
                 broker_id=context.node_id,
                 incarnation_id=context.incarnation_id,
+                pauses=context.lifecycle.pauses,
                 failure_grace_ms=context.config.queues.failure_grace_ms,
                 may_be_fenced=context.lifecycle.may_be_fenced,
                 catalog=catalog,

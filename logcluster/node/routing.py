@@ -37,6 +37,7 @@ class Routing(Component):
             storage=context.storage_quotas,
             count_delayed=partial(count_pending, context.components.require(Schedules).host, peers),
             scope=self._scope,
+            pauses=context.lifecycle.pauses,
             random_id=context.entropy.random_id,
         )
         self.requests = RoutingRequests(

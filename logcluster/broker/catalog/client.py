@@ -15,7 +15,7 @@ from logcluster.broker.catalog.replica import CatalogReplica
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.catalog import validation
-from logcluster.core.catalog.cloud_entries import CloudChange, CloudEntry
+from logcluster.core.catalog.cloud_entries import Alter, CloudChange, CloudEntry, Delete
 from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue
 from logcluster.core.catalog.leases import LEASE_MS
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
@@ -42,7 +42,7 @@ class CatalogClient:
     def __init__(
         self, environment: CatalogEnvironment, *, topic: InternalTopic, host: CatalogHost, peers: Peers
     ) -> None:
-        self._metadata, self._clock = environment.metadata, environment.clock
+        self._metadata, self._clock, self._pauses = environment.metadata, environment.clock, environment.pauses
         self._topic, self._host, self._peers = topic, host, peers
         self._replica = CatalogReplica(environment.turns)
         self._view = self._replica.view
@@ -115,7 +115,7 @@ class CatalogClient:
     async def delete_virtual_host(self, name: str) -> None:
         validation.check_name("virtual host name", name)
         await self.ready()
-        await self._change(Change(delete_virtual_host=name))
+        await self._change(Change(delete_virtual_host=name), is_destructive=True)
 
     async def declare_exchange(self, exchange: Exchange) -> None:
         validation.check_exchange(exchange)
@@ -132,7 +132,7 @@ class CatalogClient:
         validation.check_exchange_name(virtual_host, name)
         await self.ready()
         named = Change.DeleteExchange(virtual_host=virtual_host, name=name, if_unused=if_unused)
-        await self._change(Change(delete_exchange=named))
+        await self._change(Change(delete_exchange=named), is_destructive=True)
 
     async def declare_queue(self, queue: NamedQueue, owner: Owner | None) -> NamedQueue:
         validation.queue_options(queue)
@@ -156,11 +156,13 @@ class CatalogClient:
 
     async def delete_queue(self, queue: NamedQueue, owner: Owner | None, *, leader_epoch: int | None = None) -> None:
         await self.ready()
-        await self._change(Change(delete_queue=entries.queue_to_proto(queue), queue_leader_epoch=leader_epoch), owner)
+        request = Change(delete_queue=entries.queue_to_proto(queue), queue_leader_epoch=leader_epoch)
+        await self._change(request, owner, is_destructive=True)
 
     async def change_cloud_queue(self, entry: CloudEntry, change: CloudChange) -> CloudEntry:
         await self.ready()
-        response = await self._change(Change(cloud_queue=cloud_queues.change_to_proto(entry.name, entry.id, change)))
+        request = Change(cloud_queue=cloud_queues.change_to_proto(entry.name, entry.id, change))
+        response = await self._change(request, is_destructive=isinstance(change, Alter | Delete))
         return cloud_queues.entry_from_proto(response.cloud_queue) if response.HasField("cloud_queue") else entry
 
     async def bind(self, binding: Binding, owner: Owner | None) -> None:
@@ -177,7 +179,7 @@ class CatalogClient:
     async def unbind(self, binding: Binding, owner: Owner | None) -> None:
         validation.check_binding(binding)
         await self.ready()
-        await self._change(Change(unbind=entries.binding_to_proto(binding)), owner)
+        await self._change(Change(unbind=entries.binding_to_proto(binding)), owner, is_destructive=True)
 
     async def release(self, owner: Owner) -> None:
         if owner in self._declaring:
@@ -226,7 +228,10 @@ class CatalogClient:
         key = key_of(entry)
         return self._view.entry(key) if self._replica.is_settled(key) else None
 
-    async def _change(self, request: Change, owner: Owner | None = None) -> pb.ChangeCatalogResponse:
+    async def _change(
+        self, request: Change, owner: Owner | None = None, *, is_destructive: bool = False
+    ) -> pb.ChangeCatalogResponse:
+        is_late: Callable[[], bool] = self._pauses.watch() if is_destructive else bool
         request.leader_epoch = self._replica.position.leader_epoch
         if (asker := entries.owner_to_proto(owner)) is not None:
             request.owner.CopyFrom(asker)
@@ -243,6 +248,7 @@ class CatalogClient:
             local=lambda timeout_ms: self._host.change(request, timeout_ms),
             remote=remote,
             policy=_RETRY,
+            is_late=is_late,
             timeout_ms=TIMEOUT_MS,
         )
         position = position_from_proto(response.position)

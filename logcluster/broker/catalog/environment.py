@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
@@ -28,6 +29,7 @@ class CatalogEnvironment:
     on_fault: FaultHandler
     may_be_fenced: Callable[[], bool]
     """Whether the controller has fenced this broker, or may have done so without its knowledge."""
+    pauses: PauseDetector
     failure_grace_ms: int
     """See `queues.failure_grace_ms`."""
     has_exited: Callable[[BrokerRegistration], Awaitable[bool]]

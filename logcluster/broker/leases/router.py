@@ -17,6 +17,7 @@ from logcluster.broker.leases.deduplication import Deduplication
 from logcluster.broker.leases.leader import LeaseLeader
 from logcluster.broker.leases.polls import Polls
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, StoredOnce
+from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.metadata.feature_levels import LEASES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
@@ -83,7 +84,9 @@ class LeaseRouter:
         image: Callable[[], MetadataImage],
         clock: Clock,
         scope: TaskScope,
+        pauses: PauseDetector,
     ) -> None:
+        self._pauses = pauses
         self._leader = leader
         self._deduplication = deduplication
         self._peers = peers
@@ -291,7 +294,9 @@ class LeaseRouter:
 
     async def purge(self, queue: LeasedQueue, partition: int) -> None:
         request = pb.PurgeUnfinishedRequest(queue=_name(queue, partition))
-        await self._call(request.queue, "PurgeUnfinished", self._leader.purge, request, _raise)
+        await self._call(
+            request.queue, "PurgeUnfinished", self._leader.purge, request, _raise, is_late=self._pauses.watch()
+        )
 
     async def append_once(
         self, topic: str, topic_id: TopicId, partition: int, messages: Sequence[Message]
@@ -313,6 +318,8 @@ class LeaseRouter:
         local: Callable[[Request, int], Awaitable[Response]],
         request: Request,
         on_unknown_outcome: Callable[[LogClusterError], None] | None = None,
+        *,
+        is_late: Callable[[], bool] = lambda: False,
     ) -> Response:
         topic_id = TopicId(name.topic_id)
         self._image().check_feature_level(LEASES_LEVEL, "leases and message IDs")
@@ -330,6 +337,7 @@ class LeaseRouter:
                 policy=POLICY,
                 timeout_ms=REQUEST_DEADLINE_MS_DEFAULT,
                 is_retriable=is_retriable,
+                is_late=is_late,
             )
         except LogClusterError:
             self._check_not_deleted(name)

@@ -19,6 +19,7 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import RECORDS_PER_TURN, MetadataLoader
+from logcluster.broker.metadata.pauses import PAUSE_MS_MIN, PauseDetector
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import (
     Disconnected,
@@ -127,6 +128,8 @@ class BrokerLifecycle:
         """Called for every response with the topic prefixes that have no room; see `StorageUses`."""
         self.on_registered: Callable[[], Awaitable[None]] | None = None
         """Awaited after each registration and before its first heartbeat, so the broker is still fenced."""
+        self.pauses = PauseDetector(clock, threshold_ms=max(PAUSE_MS_MIN, 2 * session_timeout_ms))
+        """Ticks with every heartbeat and every attempt to reconnect."""
         self._identity = identity
         self._previous_broker_epoch = previous_broker_epoch
         self._client = client
@@ -153,6 +156,7 @@ class BrokerLifecycle:
 
     async def __aexit__(self, *details: object) -> None:
         await self._scope.close()
+        self.pauses.stop()
         # The controller fences a broker as soon as its port refuses connections, without waiting for the timeout.
         self._confirmed_ms = None
 
@@ -233,6 +237,7 @@ class BrokerLifecycle:
 
     async def _run(self) -> None:
         while True:
+            self.pauses.tick()
             try:
                 if self.broker_epoch is None:
                     await self._register()
@@ -260,6 +265,7 @@ class BrokerLifecycle:
     async def _register(self) -> None:
         """Register, however long it takes; leaves `broker_epoch` None when it can never be."""
         request = self._registration()
+        self.pauses.stop()
         give_up_ms: int | None = None
         told: type[LogClusterError] | None = None
         while True:
@@ -404,6 +410,7 @@ class BrokerLifecycle:
         """One heartbeat now, then at every interval, or sooner when there is something to say."""
         first_sequence = self._sequence + 1
         while self.broker_epoch is not None:
+            self.pauses.tick()
             self._heartbeat_now.clear()
             self._sequence += 1
             if len(self._sent_ms) < UNANSWERED_MAX:

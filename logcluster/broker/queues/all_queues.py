@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.metadata.pauses import PauseDetector, late_request
 from logcluster.core.coordinators.coverage import check_complete
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
@@ -64,7 +65,8 @@ class GroupFacts(NamedTuple):
 class AllQueues:
     """Queries and changes queues on the leaders of all their partitions."""
 
-    def __init__(self, channels: Channels, *, image: Callable[[], MetadataImage]) -> None:
+    def __init__(self, channels: Channels, *, image: Callable[[], MetadataImage], pauses: PauseDetector) -> None:
+        self._pauses = pauses
         self._channels = channels
         self._image = image
 
@@ -141,6 +143,8 @@ class AllQueues:
         """
         # Delete nothing while it is already known that a part would be left.
         _check_complete(await self._list(group, timeout_ms))
+        if self._pauses.is_recovering():
+            raise late_request()
         request = pb.DeleteQueueRequest(group=group, topics=topics)
         answers = await self._ask(lambda stub: stub.DeleteQueue, request, timeout_ms)
         _check_complete(answers)
@@ -160,6 +164,8 @@ class AllQueues:
         async def reset_each() -> None:
             for key, offset in waiting:
                 try:
+                    if self._pauses.is_recovering():
+                        raise late_request()
                     endpoint = self._leader(key)
                 except LogClusterError as error:
                     errors[key] = error

@@ -75,7 +75,7 @@ class CloudQueueRequests:
     def check_timely(self) -> None:
         """Refuse a removal that may have waited out a pause of this broker. A client that still waits retries it."""
         if self._catalog.is_recovering:
-            raise CoordinatorNotAvailable("nothing was removed, because the broker has just been out of contact")
+            raise CoordinatorNotAvailable("nothing was changed, because the broker has just been out of contact")
 
     async def queues(self, caller: Caller, prefix: str = "") -> list[CloudQueue]:
         self._access.check(caller, Operation.CONNECT)
@@ -134,6 +134,7 @@ class CloudQueueRequests:
 
     async def alter(self, caller: Caller, name: str, attributes: Mapping[str, object]) -> None:
         entry = await self._entry(caller, Operation.ALTER_TOPIC_CONFIG, name)
+        self.check_timely()  # an outdated retention period would expire messages
         change = Alter(attributes, time_ms=self._clock.now_ms())
         cloud_rules.changed(entry, change)
         self._check_redrive(caller, entry, cast("Redrive | None", attributes.get("redrive")))

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from logcluster.broker.catalog.ports import Catalog
+from logcluster.broker.metadata.pauses import PauseDetector, late_request
 from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Fetcher, Receiver, Relay
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, audited, log_change, log_failed_change
@@ -58,6 +59,7 @@ class RoutingEnvironment:
     count_delayed: Callable[[str, bytes], Awaitable[int]]
     """Counts the delayed records that other protocols have sent to a queue, given its topic and topic ID."""
     scope: TaskScope
+    pauses: PauseDetector
     random_id: Callable[[], bytes]
 
 
@@ -219,6 +221,7 @@ class RoutingSession:
         """Delete a queue if it exists, and return the number of its ready messages."""
         self._check(Operation.DELETE_TOPIC, name)
         await self._check_timely()
+        is_late = self._environment.pauses.watch()
         try:
             queue = self._find_usable_queue(name)
             if if_empty and queue.topic_id is not None:
@@ -229,6 +232,9 @@ class RoutingSession:
             counts = await self._relay.count(queue)
         except QueueNotFound:
             return 0
+        await self._catalog.ready()
+        if is_late():
+            raise late_request(PreconditionFailed)
         if if_unused and counts.consumer_count:
             raise PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' in use", hint="")
         if if_unused and dependents.may_have_consumers:

@@ -63,7 +63,7 @@ class Cluster:
 
     async def leave_group(self):
         request = Heartbeat(group="g", member_id="m", member_epoch=LEAVE_EPOCH)
-        return await GroupForwarder(self, self, broker_id=1, clock=self).pass_on(request)
+        return await GroupForwarder(self, self, broker_id=1, clock=self, pauses=None).pass_on(request)
 
     async def add_to_transaction(self):
         client = CoordinatorClient(self, local=self.heartbeat, broker_id=1, channels=self, clock=self)

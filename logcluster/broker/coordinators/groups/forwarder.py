@@ -18,6 +18,7 @@ import grpc
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.metadata.pauses import PauseDetector, late_request
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.coordinators.groups.classic_requests import LeaveGroup, LeaveResult
 from logcluster.core.coordinators.groups.requests import (
@@ -28,7 +29,7 @@ from logcluster.core.coordinators.groups.requests import (
     Heartbeat,
     HeartbeatResult,
 )
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb, groups_pb2_grpc
@@ -62,7 +63,10 @@ class GroupForwarder:
         broker_id: the ID of this broker, which may have become the coordinator again.
     """
 
-    def __init__(self, groups: Groups, channels: Channels, *, broker_id: int, clock: Clock) -> None:
+    def __init__(
+        self, groups: Groups, channels: Channels, *, broker_id: int, clock: Clock, pauses: PauseDetector
+    ) -> None:
+        self._pauses = pauses
         self._groups = groups
         self._peers = Peers(channels, broker_id=broker_id, clock=clock)
 
@@ -106,8 +110,11 @@ class GroupForwarder:
         Cancellation: the offsets may have been committed.
         """
         request = replace(request, sequence=request.sequence or FORWARDED)
+        coordinator = await self._find_coordinator(request.group)
+        if self._pauses.is_recovering():
+            raise late_request(NotCoordinator)
         return await self._peers.call_once(
-            await self._find_coordinator(request.group),
+            coordinator,
             local=lambda attempt_ms: self._groups.commit(request, timeout_ms=attempt_ms),
             remote=partial(_commit_remotely, request),
             timeout_ms=timeout_ms,

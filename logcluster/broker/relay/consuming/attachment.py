@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterator
 from itertools import repeat
 from typing import Final
 
+from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.relay.consuming.holders import DurableHolder
 from logcluster.broker.relay.consuming.link import Link
 from logcluster.broker.relay.consuming.messages import Event, Operation, decode_batches
-from logcluster.model.errors import LogClusterError, RequestTimedOut
+from logcluster.model.errors import LogClusterError, PreconditionFailed, RequestTimedOut
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
 from logcluster.model.routing.messages import REPEAT, Delivered
@@ -36,14 +37,16 @@ class Request:
     Attributes:
         answer: the leader's event, or the error that ended the queue. None while there is neither.
         delivered: the message that a `get` received.
+        is_late: whether it is too late to send a request that is still waiting for a link.
     """
 
-    __slots__ = ("answer", "delivered", "operation", "waiters")
+    __slots__ = ("answer", "delivered", "is_late", "operation", "waiters")
 
     def __init__(self, operation: Operation) -> None:
         self.operation = operation
         self.answer: Event | LogClusterError | None = None
         self.delivered: Delivered | None = None
+        self.is_late: Callable[[], bool] = bool
         self.waiters: list[asyncio.Future[None]] = []
 
     def finish(self, answer: Event | LogClusterError) -> None:
@@ -125,6 +128,8 @@ class Attachment:
                 request.finish(
                     RequestTimedOut(_PURGE_INTERRUPTED, hint="count the queue, and purge it again if needed")
                 )
+            elif request.is_late():
+                request.finish(late_request(PreconditionFailed))
             else:
                 self._send(operation, len(operation.offsets))
         for holder in self.holders.values():

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.relay.consuming.attachment import Attachment
 from logcluster.broker.relay.consuming.environment import Environment
@@ -21,7 +22,7 @@ from logcluster.broker.relay.consuming.subscribers import Listener
 from logcluster.broker.relay.ports import Consumer, ConsumerOptions, Dependents, Fetcher, Receiver
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import check_writable, standby_source_of
-from logcluster.model.errors import BrokerNotAvailable, LogClusterError, QueueNotFound
+from logcluster.model.errors import BrokerNotAvailable, LogClusterError, PreconditionFailed, QueueNotFound
 from logcluster.model.ids import Endpoint, TopicId
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.runtime.turn_end import TurnEnd
@@ -125,10 +126,15 @@ class DurableConsuming:
     async def purge(self, queue: NamedQueue) -> int:
         """See `Consuming.purge`."""
         check_writable(self._topic(queue))
+        is_late = self._environment.pauses.watch()
         # A purge is sent only once, so this also serves to find a leader that responds.
         await self.await_transactions(queue, refusal="nothing was purged")
+        if is_late():
+            raise late_request(PreconditionFailed)
         attachment = self._attachment(queue)
-        return (await attachment.call(attachment.request(Operation(kind=Operation.KIND_PURGE)))).ready_count
+        request = attachment.request(Operation(kind=Operation.KIND_PURGE))
+        request.is_late = is_late
+        return (await attachment.call(request)).ready_count
 
     def _topic(self, queue: NamedQueue) -> TopicImage | None:
         return self._environment.loader.image.topic_by_name(queue.topic)

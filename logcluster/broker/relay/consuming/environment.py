@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.runtime.clock import Clock
@@ -24,6 +25,7 @@ class Environment:
     incarnation_id: bytes
     failure_grace_ms: int
     may_be_fenced: Callable[[], bool]
+    pauses: PauseDetector
     catalog: Catalog
     queues: LocalQueues
     states: QueueStates

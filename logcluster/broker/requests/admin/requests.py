@@ -21,6 +21,7 @@ from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.quorum_changes import QuorumChanges
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.metadata.pauses import PauseDetector, late_request
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin.catalog import operation_of
 from logcluster.broker.requests.admin.forwarding import send
@@ -29,19 +30,22 @@ from logcluster.broker.requests.admin.retries import Evidence, change_with_retri
 from logcluster.broker.requests.audit import DONE, REFUSED, audited, log_change, log_failed_change
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.core.controller.requests import AlterGroupConfig, AlterSettings, AlterTopicConfig, DeleteTopics
 from logcluster.core.controller.rights_requests import ImportRights
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidConfig, NotController, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidConfig, NotController, RequestTimedOut, UnknownTopicOrPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 FORWARD_TIMEOUT_MS: Final = 20_000
 LOCAL_METADATA_TIMEOUT_MS: Final = 3_000
+_DESTRUCTIVE: Final = (DeleteTopics, AlterTopicConfig, AlterGroupConfig, AlterSettings)
+"""Requests that can delete data, if only through a retention time. They do not survive a pause of this broker."""
 
 
 class ConfigValue(NamedTuple):
@@ -99,6 +103,8 @@ class AdminRequests:
         """Set by its component on a node with the controller role."""
         self.seals = NO_SEALS
         """Encrypts the secrets of new access keys. Set by the node."""
+        self.pauses: PauseDetector | None = None
+        """Set by the node."""
 
     def repeating(self) -> AdminRequests:
         """A copy that retries changes with an unknown outcome, for clients that do not retry them; see `retries`."""
@@ -136,7 +142,12 @@ class AdminRequests:
                 self._quotas.changing(caller, count)
         if isinstance(request, ImportRights):
             request = replace(request, principal=(origin or caller).principal)
-        attempt = partial(self._at_controller, origin or caller, is_forwarded=is_forwarded)
+        is_late: Callable[[], bool] = bool
+        if self.pauses is not None and isinstance(request, _DESTRUCTIVE) and not is_forwarded:
+            if self.pauses.is_recovering():
+                raise late_request(NotController)
+            is_late = self.pauses.watch()
+        attempt = partial(self._at_controller, origin or caller, is_forwarded=is_forwarded, is_late=is_late)
         result: AdminResult
         if self._repeats:
             evidence = Evidence(self._loader.image, self._wait_for)
@@ -227,7 +238,11 @@ class AdminRequests:
                 )
             return await self._replicas.delete_records(topic, partition, before_offset)
 
-    async def _at_controller(self, caller: Caller, request: AdminRequest, *, is_forwarded: bool) -> AdminResult:
+    async def _at_controller(
+        self, caller: Caller, request: AdminRequest, *, is_forwarded: bool, is_late: Callable[[], bool]
+    ) -> AdminResult:
+        if is_late():
+            raise late_request(NotController)
         driver = self._driver
         if driver is not None and driver.is_active:
             try:
@@ -244,6 +259,8 @@ class AdminRequests:
             raise NotController("this node is not the active controller", leader_id=leader_id)
 
         async def there(channel: grpc.aio.Channel, timeout: float) -> AdminResult:
+            if is_late():
+                raise late_request(RequestTimedOut)  # `NotController` would be retried
             return await send(channel, request, timeout_s=timeout, caller=caller)
 
         return await self._client.call(there, timeout_ms=FORWARD_TIMEOUT_MS, retry_unknown=False)

@@ -94,7 +94,7 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
             errors.append(None)
     response = CommitResult(errors=tuple(errors))
     if not records or (group.value is not None and not request.reason):
-        noted = partial(_note_order, group, request, context)
+        noted = partial(_note_order, group, request, context, rewinds=_rewinds(group, records))
         return Result(records=tuple(records), response=response, on_appended=noted)
     draft = Draft(group, context)
     if group.value is None:
@@ -139,19 +139,29 @@ def _check_order(group: Group, request: CommitOffsets) -> None:
         )
 
 
-def _check_not_overtaken(group: Group, partition: TopicIdPartition, offset: int) -> None:
+def _rewinds(group: Group, records: list[OffsetRecord | PendingOffsetRecord]) -> bool:
+    for record in records:
+        value = record.value.offset if isinstance(record.value, PendingOffsetValue) else record.value
+        committed = group.offsets.get(record.partition)
+        if value is not None and committed is not None and value.offset < committed.offset:
+            return True
+    return False
+
+
+def _check_not_overtaken(group: Group, request: CommitOffsets, partition: TopicIdPartition, offset: int) -> None:
     """Refuse a forwarded commit that a later one may have overtaken. A member that still waits sends it here itself."""
-    committed = group.offsets.get(partition)
-    if committed is not None and offset < committed.offset:
+    session, committed = group.sessions.get(request.member_id or ""), group.offsets.get(partition)
+    if (session is not None and session.has_rewound) or (committed is not None and offset < committed.offset):
         raise NotCoordinator("the commit was sent to a former coordinator, and a later one may have overtaken it")
 
 
-def _note_order(group: Group, request: CommitOffsets, context: Context) -> None:
+def _note_order(group: Group, request: CommitOffsets, context: Context, *, rewinds: bool) -> None:
     if request.member_id in group.classic_members:
         heard_from(group, request.member_id, context.now_ms)
     session = None if request.member_id is None else group.sessions.get(request.member_id)
     if session is not None:
         session.commit_sequence = max(session.commit_sequence, request.sequence)
+        session.has_rewound |= rewinds
 
 
 def _commit_one(
@@ -161,7 +171,7 @@ def _commit_one(
     if current is not None:
         _check_fence(partition, topic, current, request.member_epoch)
     if request.sequence == FORWARDED:
-        _check_not_overtaken(group, partition, item.offset)
+        _check_not_overtaken(group, request, partition, item.offset)
     size_bytes, size_bytes_max = len(item.metadata.encode()), context.settings.offset_metadata_bytes_max
     if size_bytes > size_bytes_max:
         raise OffsetMetadataTooLarge(f"the offset metadata has {size_bytes} bytes, but the limit is {size_bytes_max}")

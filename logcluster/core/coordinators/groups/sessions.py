@@ -37,6 +37,8 @@ class Session:
     processing_since_ms: int = 0
     commit_sequence: int = 0
     """Of the newest commit that was taken in this leadership."""
+    has_rewound: bool = False
+    """Whether the member has lowered a committed offset in this leadership."""
     noted_ms: int
     """Its place in the heap: not later than the next deadline."""
 

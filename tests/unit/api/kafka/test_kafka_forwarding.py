@@ -17,6 +17,7 @@ from logcluster.api.kafka.groups.consumer import CONSUMER_GROUP_HEARTBEAT, Consu
 from logcluster.api.kafka.groups.offsets import OFFSET_COMMIT, GroupOffsetRequests
 from logcluster.broker.coordinators.groups.forwarder import LEAVE_TIMEOUT_MS, GroupForwarder
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.core.coordinators.groups.requests import Heartbeat, Subscription
@@ -50,7 +51,8 @@ class Brokers:
         self.now_ms = 0
         self.calls = 0
         old: Any = self
-        requests = GroupRequests(old, forwarder=GroupForwarder(old, old, broker_id=2, clock=old), access=Access())
+        forwarder = GroupForwarder(old, old, broker_id=2, clock=old, pauses=PauseDetector(old, threshold_ms=3_000))
+        requests = GroupRequests(old, forwarder=forwarder, access=Access())
         self.served = (
             *ClassicGroupRequests(requests).served(),
             *ConsumerGroupRequests(requests, new_member_id=lambda: "").served(),
@@ -221,3 +223,15 @@ async def test_a_commit_that_a_paused_broker_passes_on_lowers_no_offset(brokers:
     brokers.served = forwarding
     assert (await brokers.commit_as(member_id, generation, 7))[0] == NotCoordinator.code
     assert [known.offset for known in bench.group.offsets.values()] == [9]
+
+
+async def test_a_forwarded_commit_does_not_undo_a_later_one_that_moved_backward(brokers: Brokers) -> None:
+    bench = brokers.groups.group("g")
+    bench.gather("a")
+    member_id, generation, forwarding = bench.ids["a"], bench.group.epoch, brokers.served
+    brokers.served = GroupOffsetRequests(brokers.groups.requests).served()
+    for offset in (7, 3, 4):
+        assert (await brokers.commit_as(member_id, generation, offset))[0] == 0
+    brokers.served = forwarding
+    assert (await brokers.commit_as(member_id, generation, 7))[0] == NotCoordinator.code
+    assert [known.offset for known in bench.group.offsets.values()] == [4]
