@@ -9,6 +9,7 @@ from logcluster.core.controller.requests import AlterTopicConfig, DeleteTopics
 from logcluster.core.coordinators.groups.requests import CommitOffsets
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
+    Disconnected,
     LeaderNotAvailable,
     LogClusterError,
     NotController,
@@ -124,21 +125,21 @@ def test_an_sqs_purge_is_not_repeated_at_the_next_leader_and_a_late_retention_is
     play(script)
 
 
-@pytest.mark.parametrize("is_repeated", [False, True])
-def test_the_deletion_of_a_topic_is_not_sent_to_the_next_controller(is_repeated):
+def test_a_deletion_that_is_looking_for_the_controller_spares_the_next_topic_of_that_name():
     async def script(scene):
-        paused = scene.world.nodes[0].node.context.controller_client.controller_id
-        requests = scene.world.nodes[paused].node.context.admin
-        change = (requests.repeating() if is_repeated else requests).change
+        paused = (scene.world.nodes[0].node.context.controller_client.controller_id + 1) % 3
+        context = scene.world.nodes[paused].node.context
         await scene.client.admin.create_topic("orders")
+
+        def delete():
+            context.controller_client.note_failure(Disconnected())
+            return context.admin.change(CALLER, DeleteTopics(names=("orders",)))
 
         async def create_again():
             await scene.client.admin.delete_topic("orders")
             await scene.client.admin.create_topic("orders")
 
-        has_failed = await pause_during(
-            scene, paused, lambda: change(CALLER, DeleteTopics(names=("orders",))), create_again
-        )
+        has_failed = await pause_during(scene, paused, delete, create_again)
         assert (list(await scene.client.admin.list_topics()), has_failed) == (["orders"], True)
 
     play(script)

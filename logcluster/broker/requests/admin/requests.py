@@ -241,8 +241,6 @@ class AdminRequests:
     async def _at_controller(
         self, caller: Caller, request: AdminRequest, *, is_forwarded: bool, is_late: Callable[[], bool]
     ) -> AdminResult:
-        if is_late():
-            raise late_request(NotController)
         driver = self._driver
         if driver is not None and driver.is_active:
             try:
