@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from struct import Struct
 from typing import Any, Final
 
@@ -54,6 +54,7 @@ class Fetcher:
     Args:
         positions: the start offset of each partition.
         isolation: the isolation level; 1 means read_committed.
+        resets: whether a topic has `auto.offset.reset=earliest`. Otherwise, an offset out of range is an error.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class Fetcher:
         isolation: int,
         max_wait_ms: int,
         partition_size_bytes_max: int,
+        resets: Callable[[str], bool] = lambda topic: False,
     ) -> None:
         self.positions = dict(positions)
         self.has_advanced = False
@@ -73,6 +75,8 @@ class Fetcher:
         self._isolation = isolation
         self._max_wait_ms = max_wait_ms
         self._partition_size_bytes_max = partition_size_bytes_max
+        self._resets = resets
+        self._out_of_range: list[Partition] = []
 
     async def poll(self, *, is_hurrying: bool = False) -> list[ConsumerRecord]:
         """What every leader has next.
@@ -84,6 +88,10 @@ class Fetcher:
         Raises:
             Refused: an offset is out of range, or something else that no other try changes.
         """
+        while self._out_of_range:
+            partition = self._out_of_range.pop()
+            self.positions[partition] = await list_offset(self._cluster, partition, EARLIEST, isolation=self._isolation)
+            self._epochs[partition] = -1
         by_leader: dict[KafkaConnection, list[tuple[Partition, PartitionLeader]]] = {}
         for partition in self.positions:
             try:
@@ -145,6 +153,9 @@ class Fetcher:
     def _take(self, topic: str, part: Any) -> Iterable[ConsumerRecord]:
         """The records of one partition's answer, from its position on."""
         partition = (topic, part.partition_index)
+        if part.error_code == OFFSET_OUT_OF_RANGE and self._resets(topic):
+            self._out_of_range.append(partition)
+            return []
         if part.error_code:
             self._cluster.forget(*partition)
             error = self._cluster.refused(part.error_code, f"records of {topic}-{part.partition_index}")

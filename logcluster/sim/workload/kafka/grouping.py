@@ -127,6 +127,8 @@ class KafkaGroupActor(KafkaActor):
             isolation=COMMITTED_ONLY,
             max_wait_ms=MAX_WAIT_MS,
             partition_size_bytes_max=FETCH_SIZE_BYTES,
+            # Elsewhere, a commit beyond the end of the log is a loss, which a reset would hide.
+            resets=lambda topic: topic in self.ledger.excused_topics(),
         )
         while self._has_more and not member.must_join:
             self._polls_left -= 1

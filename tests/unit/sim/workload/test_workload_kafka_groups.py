@@ -8,6 +8,7 @@ import pytest
 
 from logcluster.check.history import Recorder
 from logcluster.core.coordinators.groups import offsets
+from logcluster.sim.scenarios.power import LOSSES
 from logcluster.sim.workload import Workload, WorkloadOptions
 from logcluster.sim.workload.kafka.group_turns import Generations, GroupTurns
 from logcluster.sim.workload.kafka.grouping import KafkaGroupActor
@@ -23,11 +24,18 @@ MEMBERS = tuple(KafkaMemberOptions(name=f"kafka-member-{number}", session_timeou
 Step = Callable[[World, Workload], Awaitable[None]]
 
 
-def run(options: KafkaOptions, *, seed: int = 1, duration_ms: int = 2_000, then: Step | None = None) -> Workload:
+def run(
+    options: KafkaOptions,
+    *,
+    seed: int = 1,
+    duration_ms: int = 2_000,
+    then: Step | None = None,
+    topics: tuple[TopicOptions, ...] = (TOPIC,),
+) -> Workload:
     """A run without faults but those of `then`, after which the group goes on to its end."""
     world = World(seed, WorldOptions(serves_kafka=True))
     recorder = Recorder(lambda: int(world.loop.time() * 1e9))
-    workload = Workload(world, WorkloadOptions(topics=(TOPIC,), producers=(), consumers=(), kafka=options), recorder)
+    workload = Workload(world, WorkloadOptions(topics=topics, producers=(), consumers=(), kafka=options), recorder)
 
     async def main() -> None:
         await world.start()
@@ -81,6 +89,24 @@ def test_a_commit_of_somebody_who_stood_still_is_noticed_if_it_is_taken(monkeypa
     assert names(run(options, then=pause_members)) == set()
     monkeypatch.setattr(offsets, "check_committer", lambda *_args: None)
     assert "commit-went-back" in names(run(options, then=pause_members))
+
+
+@pytest.mark.medium
+def test_a_member_resets_its_offset_in_a_topic_that_has_lost_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def lose_power(world: World, workload: Workload) -> None:
+        for node in world.nodes.values():
+            with monkeypatch.context() as during:
+                during.setattr(node, "_disk_rng", LOSSES["all"]())
+                node.crash(power_loss=True)
+        workload.excuse(power_loss=True, disk_damage=False)
+        ledger = workload.ledger
+        keys = [key for key in ledger.usable_keys() if key.topic.name == TOPIC.name]
+        monkeypatch.setattr(ledger, "usable_keys", lambda: keys)  # the other logs stay shorter than the offsets
+        await world.sleep_ms(5_000)
+
+    lazy = TopicOptions(name="topic-1", partitions=3, is_durable=False, config={"flush.mode": "async"})
+    workload = run(KafkaOptions(producers=(PRODUCER,), members=MEMBERS[:1]), then=lose_power, topics=(TOPIC, lazy))
+    assert workload.findings == []
 
 
 def test_one_of_those_with_the_same_instance_id_goes_on_to_the_end() -> None:
