@@ -61,7 +61,7 @@ class StageOptions:
         brokers: the number of nodes. Each is both broker and controller.
         machines, racks: as in `WorldOptions`.
         settings: configuration keys that override the stage's defaults.
-        feature_level_max, work_factor, serves_kafka: as in `WorldOptions`.
+        feature_level_max, work_factor, serves_kafka, serves_mqtt: as in `WorldOptions`.
     """
 
     brokers: int = 3
@@ -71,6 +71,7 @@ class StageOptions:
     feature_level_max: int = FEATURE_LEVEL_MAX
     work_factor: float = 0.0
     serves_kafka: bool = False
+    serves_mqtt: bool = False
 
     def trusting(self) -> StageOptions:
         """These options without the wait for other logs and the refusal to truncate, which hide earlier safeguards."""
@@ -98,6 +99,7 @@ class Stage:
                 feature_level_max=options.feature_level_max,
                 work_factor=options.work_factor,
                 serves_kafka=options.serves_kafka,
+                serves_mqtt=options.serves_mqtt,
             ),
         )
         self.findings: list[Finding] = []

@@ -1,0 +1,235 @@
+"""Scenarios of Kafka clients: responses that make librdkafka store a batch twice, and a late commit (P4, P6)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Coroutine
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+from unittest.mock import patch
+
+from kafka.protocol.producer import ProduceRequest
+
+from logcluster.api.kafka import errors
+from logcluster.api.kafka.sequence_gaps import SequenceGaps
+from logcluster.broker.coordinators.groups.forwarder import GroupForwarder
+from logcluster.broker.requests import batch_checks
+from logcluster.check.payload import encode
+from logcluster.model.errors import LogClusterError
+from logcluster.model.internal_topics import GROUP_TOPIC
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
+from logcluster.record.builder import BatchBuilder
+from logcluster.record.compression import Compression
+from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.sim.scenarios.scenario import Scenario
+from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster.sim.workload.kafka.cluster import Cluster
+from logcluster.sim.workload.kafka.member import GROUP, Member
+from logcluster.sim.workload.kafka.producer import ACKS_ALL, OUT_OF_ORDER_SEQUENCE, InDoubt, new_identity
+from logcluster.sim.workload.ledger import Operation, SentRecord, Speaker
+
+Result = TypeVar("Result")
+
+TOPIC: Final = "orders"
+PRODUCE_TIMEOUT_MS: Final = 200
+PATIENCE_MS: Final = 30_000
+RETRIED_BY_LIBRDKAFKA: Final = frozenset({3, 5, 6, 7, 19, 20, 56, 100})
+"""Not taken from the listener, so that a fault there cannot cancel out."""
+_OPTIONS: Final = StageOptions(serves_kafka=True, settings={"groups.partitions": 1})
+_LIBRDKAFKA: Final = "librdkafka's idempotent producer; KIP-360"
+
+
+class _Client:
+    """The process of a Kafka client."""
+
+    def __init__(self, stage: Stage) -> None:
+        self.process = stage.world.process("client-kafka")
+        self.cluster = Cluster(
+            self.process,
+            [machine.kafka_endpoint for machine in stage.world.nodes.values()],
+            client_id="kafka",
+            age="middle",
+            rng=stage.world.stream("kafka"),
+            on_fault=lambda what: stage.find("kafka-protocol", what, "crash"),
+        )
+
+    async def run(self, work: Coroutine[Any, Any, Result]) -> Result:
+        return await self.process.spawn(work, name="script")
+
+
+@dataclass(slots=True)
+class _Batch:
+    value: str
+    operation: Operation
+    sequence: int
+
+
+class _Producer(_Client):
+    """Reacts to errors like librdkafka: after any that it does not retry, it renumbers its batches in a new epoch."""
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage)
+        self._ledger, self._voice = stage.ledger, Speaker(stage.ledger, "kafka")
+        self._in_flight: list[tuple[_Batch, asyncio.Future[Any]]] = []
+        self._sequence = 0
+
+    async def open(self) -> _Producer:
+        self._identity = await self.run(new_identity(self.cluster))
+        self._connection, _ = await self.run(self.cluster.leader(TOPIC, 0))
+        self.send("first")
+        await self.flush()
+        return self
+
+    def send(self, value: str, key: bytes | None = None) -> None:
+        """Send a batch of one record, without looking at earlier responses."""
+        self._ledger.sent[value] = SentRecord(key, None, ())
+        operation = self._voice.invoke("send", [f"{TOPIC}-0", None, value], acks="all", idempotent=True)
+        self._transmit(_Batch(value, operation, self._sequence))
+        self._sequence += 1
+
+    async def flush(self) -> None:
+        """Read the responses, and retry until every batch has an outcome."""
+        while self._in_flight:
+            in_flight, self._in_flight, retries, renumbers = self._in_flight, [], [], False
+            for batch, response in in_flight:
+                result = (await response).responses[0].partition_responses[0]
+                code = result.error_code
+                if not code:
+                    self._voice.ok(batch.operation, [f"{TOPIC}-0", result.base_offset, batch.value])
+                elif code in RETRIED_BY_LIBRDKAFKA or code == OUT_OF_ORDER_SEQUENCE:
+                    retries.append(batch)
+                else:
+                    self._voice.failed(batch.operation, batch.operation.value, InDoubt())
+                renumbers |= code != 0 and code not in RETRIED_BY_LIBRDKAFKA
+            if renumbers:
+                self._identity, self._sequence = self._identity._replace(epoch=self._identity.epoch + 1), len(retries)
+                retries = [_Batch(batch.value, batch.operation, number) for number, batch in enumerate(retries)]
+            await self.process.clock.sleep_ms(50)
+            for batch in retries:
+                self._transmit(batch)
+
+    def _transmit(self, batch: _Batch) -> None:
+        builder = BatchBuilder(compression=Compression.GZIP, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+        builder.append(self.process.clock.now_ms(), self._ledger.sent[batch.value].key, encode(batch.value, 0), ())
+        producer_id, epoch = self._identity
+        content = builder.build(producer_id=producer_id, producer_epoch=epoch, base_sequence=batch.sequence)
+        part = ProduceRequest.TopicProduceData.PartitionProduceData(index=0, records=content)
+        topic = ProduceRequest.TopicProduceData(name=TOPIC, partition_data=[part])
+        request = ProduceRequest(
+            transactional_id=None, acks=ACKS_ALL, timeout_ms=PRODUCE_TIMEOUT_MS, topic_data=[topic]
+        )
+        version = self.cluster.version("Produce")
+        response = self.process.call(lambda: self._connection.ask(request, version, timeout_ms=PATIENCE_MS))
+        self._in_flight.append((batch, response))
+
+
+async def _batch_in_doubt(stage: Stage) -> tuple[_Producer, int, int]:
+    """Let a batch time out after its append. Returns the producer, the leader and the follower, which is down."""
+    leader, follower = stage.others(stage.controller())
+    await stage.create_topic(TOPIC, [leader, follower])
+    producer = await _Producer(stage).open()
+    stage.crash(follower)
+    producer.send("in-doubt")
+    await stage.wait_until(lambda: stage.log_end(leader, TOPIC) == 2, "the batch is appended")
+    await stage.sleep(2 * PRODUCE_TIMEOUT_MS)
+    await stage.wait_until(lambda: stage.in_sync(TOPIC) == (leader,), "too few replicas are in sync")
+    return producer, leader, follower
+
+
+async def _rejoin(stage: Stage, follower: int) -> None:
+    await stage.running(follower)
+    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "enough replicas are in sync")
+    await stage.sleep(50)
+
+
+async def _gap_behind_refusal(stage: Stage) -> None:
+    producer, _, follower = await _batch_in_doubt(stage)
+    producer.send("refused")
+    await stage.sleep(20)
+    await _rejoin(stage, follower)
+    producer.send("behind-the-gap")
+    await producer.flush()
+
+
+async def _overload(stage: Stage) -> None:
+    producer, leader, follower = await _batch_in_doubt(stage)
+    await _rejoin(stage, follower)
+    stage.slow_disk(leader, 10)
+    with patch.object(batch_checks, "UNCHECKED_BATCHES_SIZE_BYTES_MAX", 1):
+        producer.send("waits-for-its-check", key=bytes(batch_checks.DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX))
+        producer.send("refused")
+        await stage.sleep(100)
+    await producer.flush()
+
+
+async def _late_commit(stage: Stage) -> None:
+    await stage.create_topic(TOPIC, stage.others())
+    client, partition = _Client(stage), (TOPIC, 0)
+    member = Member(
+        client.cluster,
+        "billing",
+        [TOPIC],
+        instance_id=None,
+        protocols=["range"],
+        session_timeout_ms=PATIENCE_MS,
+        rebalance_timeout_ms=1_000,
+    )
+    await client.run(member.join(lambda: True))
+    former = stage.leader_of(GROUP_TOPIC)
+    assert former is not None
+    stage.hold(client.process.name, former)
+    late = client.process.spawn(member.commit({partition: 7}), name="late")
+    stage.isolate(former)
+    await stage.wait_until(lambda: stage.leader_of(GROUP_TOPIC) not in (former, None), "the coordinator has moved")
+    for other in stage.others(former):
+        stage.join(former, other)
+    await stage.wait_until(lambda: former in stage.in_sync(GROUP_TOPIC), "the former coordinator follows")
+    for _ in range(20):
+        client.cluster.forget_coordinator(GROUP, member.group)
+        with contextlib.suppress(LogClusterError):
+            if not await client.run(member.commit({partition: 9})):
+                break
+    else:
+        raise OffScript("the new coordinator accepted no commit")
+    stage.release(client.process.name, former)
+    await late
+    offset = (await client.run(member.committed()))[partition]
+    stage.expect(offset == 9, "commit-went-back", f"the offset is {offset}, after 9 was acknowledged")
+
+
+SCENARIOS: Final = (
+    Scenario(
+        name="gap-behind-a-refusal",
+        title="A batch behind a refused one is out of order, so the producer repeats one in doubt in a new epoch",
+        source=_LIBRDKAFKA,
+        safeguard="batches in flight behind a temporary refusal get a retriable error instead of a sequence error",
+        ablation="kafka-gap-is-retried",
+        expected=frozenset({"duplicate"}),
+        play=_gap_behind_refusal,
+        options=_OPTIONS,
+        patch=Patch(Edit(SequenceGaps.code_for, "and counts.get(key)", "and False")),
+    ),
+    Scenario(
+        name="overload-taken-for-final",
+        title="A producer takes the error of an overloaded broker for final, and repeats a batch in a new epoch",
+        source=_LIBRDKAFKA,
+        safeguard="a temporary produce error has a code that Kafka clients retry",
+        ablation="kafka-overload-is-retried",
+        expected=frozenset({"duplicate"}),
+        play=_overload,
+        options=_OPTIONS,
+        patch=Patch(Edit(errors.produce_error_code, "if not error.retriable or", "if True or")),
+    ),
+    Scenario(
+        name="late-forwarded-commit",
+        title="A former coordinator forwards a delayed commit, which replaces the member's later one",
+        source="a request that the network delays; Kafka's commits have no sequence number",
+        safeguard="a coordinator refuses a forwarded commit that a later one may have overtaken",
+        ablation="forwarded-commit-is-checked",
+        expected=frozenset({"commit-went-back"}),
+        play=_late_commit,
+        options=_OPTIONS,
+        patch=Patch(Edit(GroupForwarder.commit, "request.sequence or FORWARDED", "request.sequence")),
+    ),
+)

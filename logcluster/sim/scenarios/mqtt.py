@@ -1,0 +1,148 @@
+"""Scenarios of MQTT devices whose broker is paused, or whose new connection overtakes the old one (P4, P11)."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import count
+from typing import Final
+
+from logcluster.broker.mqtt.shard import SessionShard
+from logcluster.client.client import Client
+from logcluster.core.metadata.feature_levels import MQTT_FENCING_LEVEL
+from logcluster.core.mqtt.forwarding import Forwarding
+from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
+from logcluster.node.mqtt_sessions import MqttSessions
+from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.sim.scenarios.scenario import Scenario
+from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster.sim.workload.mqtt.link import Link
+from logcluster.sim.workload.mqtt.packets import FAILURE, Codec, Content, Kind, Packet
+
+LOG_TOPIC: Final = "mqtt"
+PAUSE_MS: Final = 4_000
+LAG_MS: Final = 300
+_CODEC: Final = Codec(is_v5=True)
+_OPTIONS: Final = StageOptions(serves_mqtt=True, settings={"mqtt.partitions": 1, "mqtt.replication_factor": 1})
+"""With one replica, a slow link to another broker does not delay the commits of the shard."""
+
+
+class _Connection:
+    """A connection with a clean session. It keeps the packets that it receives, and acknowledges none."""
+
+    def __init__(self, stage: Stage, client_id: str) -> None:
+        self.packets: list[Packet] = []
+        self._stage, self._client_id = stage, client_id
+        self._process = stage.world.process(f"client-{client_id}")
+
+    async def open(self, node: int, will: Content | None = None) -> _Connection:
+        make = partial(Link, _CODEC, lambda what: self._stage.find("mqtt-protocol", what, "crash"))
+        connecting = self._process.network.connect(make, self._stage.machine(node).mqtt_endpoint, ssl_context=None)
+        self.link = await self._process.spawn(connecting, name="connect")
+        self.link.on_packet = self.packets.append
+        hello = _CODEC.connect(self._client_id, is_clean=True, keep_alive_s=0, properties={}, will=will, will_delay_s=0)
+        await self.ask(hello, Kind.CONNACK)
+        return self
+
+    def send(self, data: bytes) -> None:
+        self._process.call(self.link.send, data)
+
+    async def ask(self, data: bytes, response: Kind) -> None:
+        """Send a packet and wait for its response, which must be the first of its kind."""
+        self.send(data)
+        await self._stage.wait_until(lambda: bool(self.received(response)), f"{response.name} arrives")
+        if (reason := self.received(response)[0].reason) >= FAILURE:
+            raise OffScript(f"{response.name} has the reason code {reason}")
+
+    def received(self, kind: Kind) -> list[Packet]:
+        return [packet for packet in self.packets if packet.kind is kind]
+
+
+def _publish(topic: bytes, payload: bytes, qos: int) -> bytes:
+    return _CODEC.publish(Content(0, topic, payload, qos, retain=False), 1, is_repeat=False)
+
+
+async def _shard_leader(stage: Stage) -> int:
+    """Create a log with one partition on each node, and the only shard. Returns the leader of the shard."""
+    await stage.wait_until(lambda: stage.image.feature_level >= MQTT_FENCING_LEVEL, "the feature level is raised")
+    await stage.ask(lambda client: client.admin.create_topic(LOG_TOPIC, assignments=[[0], [1], [2]]))
+    await _Connection(stage, "first").open(0)
+    leader = stage.leader_of(MQTT_SESSIONS_TOPIC)
+    assert leader is not None
+    return leader
+
+
+def _topic_on(stage: Stage, node_id: int) -> bytes:
+    """Return an MQTT topic whose messages this node stores."""
+    node = stage.machine(node_id).node
+    assert node is not None
+    route = node.components.require(MqttSessions).host.access.topics.route
+    names = (b"topic-%d" % number for number in count())
+    return next(name for name in names if (target := route(name).target) is not None and target.partition == node_id)
+
+
+async def _subscriber_is_paused(stage: Stage) -> None:
+    shard = await _shard_leader(stage)
+    paused, topic = stage.others(shard, stage.controller())[0], _topic_on(stage, shard)
+    reader, writer = await _Connection(stage, "reader").open(paused), await _Connection(stage, "writer").open(shard)
+    await reader.ask(_CODEC.subscribe(1, topic, 1, 1), Kind.SUBACK)
+    stage.machine(paused).pause()
+    await stage.wait_until(lambda: stage.image.brokers[paused].is_fenced, "the paused broker is fenced")
+    await stage.sleep(PAUSE_MS)
+    await writer.ask(_publish(topic, b"queued", 1), Kind.PUBACK)
+    stage.machine(paused).resume()
+    await stage.wait_until(
+        lambda: reader.link.is_over or bool(reader.received(Kind.PUBLISH)), "the subscriber hears from its broker"
+    )
+    stage.expect(bool(reader.received(Kind.PUBLISH)), "script-session-lost", "a pause cost a subscriber its messages")
+
+
+async def _successor_overtakes(stage: Stage) -> None:
+    async def read(client: Client) -> list[bytes | None]:
+        async with client.consumer(LOG_TOPIC, partitions=[far], start="earliest", until="end") as consumer:
+            return [record.value async for record in consumer if record.key == topic]
+
+    shard = await _shard_leader(stage)
+    far, near = sorted(stage.others(shard), key=lambda node: node == stage.controller())
+    topic, will = _topic_on(stage, far), Content(0, _topic_on(stage, shard), b"offline", 1, retain=False)
+    old = await _Connection(stage, "device").open(shard, will)
+    stage.slow_link(shard, far, LAG_MS)
+    old.send(_publish(topic, b"old", 2))
+    await stage.sleep(20)
+    await (await _Connection(stage, "device").open(near)).ask(_publish(topic, b"new", 1), Kind.PUBACK)
+    await stage.sleep(4 * LAG_MS)
+    values = await stage.ask(read)
+    stage.expect(values == [b"old", b"new"], "script-overtaken", f"the log has {values}")
+
+
+SCENARIOS: Final = (
+    Scenario(
+        name="mqtt-subscriber-is-paused",
+        title="A broker is paused for seconds, and its subscribers lose their sessions and their messages",
+        source="a long garbage collection, or the migration of a virtual machine",
+        safeguard="a session that would lose messages is kept for a grace period while its broker may be alive",
+        ablation="mqtt-session-grace",
+        expected=frozenset({"script-session-lost"}),
+        play=_subscriber_is_paused,
+        options=_OPTIONS,
+        patch=Patch(
+            Edit(SessionShard._end_lost_connections, "is_over = refuses[owner.broker_id]", "is_over = broker.is_fenced")
+        ),
+    ),
+    Scenario(
+        name="mqtt-successor-overtakes",
+        title="A QoS 2 message of a replaced connection is stored after the will and after the successor's message",
+        source="MQTT 5, section 4.6",
+        safeguard="a connection is accepted only when the staged messages of the last one are in all their partitions",
+        ablation="mqtt-connect-awaits-staged",
+        expected=frozenset({"script-overtaken"}),
+        play=_successor_overtakes,
+        options=_OPTIONS,
+        patch=Patch(
+            Edit(
+                Forwarding.after_all_of,
+                "next(iter(newest.values())).waiters.append(lambda _: self.after_all_of(client_id, effect))",
+                "max(newest.values(), key=lambda staged: staged.number).waiters.append(lambda _: effect())",
+            )
+        ),
+    ),
+)
