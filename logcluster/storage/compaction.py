@@ -355,7 +355,7 @@ class CompactionPass:
             self._files.prepare_swap(old, new, temporary)
             yield Turn.OWNER
             self._check_current(old)
-            # Only a truncation below the high watermark could use these, and it replays the compacted batches instead.
+            # Only a truncation below the high watermark could use these, and its log is fetched again instead.
             count_max = len(old) + STALE_SNAPSHOTS_MAX
             self._snapshots.remove_between(old[0].base_offset, old[-1].next_offset, count_max=count_max)
         except (_Abandoned, CorruptLog, OSError):

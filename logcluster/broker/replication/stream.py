@@ -27,7 +27,7 @@ import grpc
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
-from logcluster.broker.replication.truncation_guard import guarded, note_refusal
+from logcluster.broker.replication.truncation_guard import cuts_compacted_records, guarded, note_refusal
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.follower import AskAgain, FollowerDecision, Refuse, Restart, Truncate
@@ -542,15 +542,19 @@ class ReplicaStream:
                     leader_epoch=following.leader_epoch,
                     error=error.message,
                 )
-        self._perform(following, guarded(following, decision, data, self._identity.image), data.producers)
+        self._perform(following, guarded(following, decision, data, self._identity.image), data)
 
-    def _perform(self, following: Following, decision: FollowerDecision, producers: bytes = b"") -> None:
+    def _perform(self, following: Following, decision: FollowerDecision, data: pb.PartitionData) -> None:
+        identity = self._identity
         try:
             match decision:
                 case Truncate():
                     self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")
-                    following.truncate_to(decision.offset)
+                    if cuts_compacted_records(following, decision, data, identity.image, identity.broker_id):
+                        following.restart_at(0)
+                    else:
+                        following.truncate_to(decision.offset)
                 case Restart():
                     log.info(
                         "log_restarted",
@@ -561,7 +565,7 @@ class ReplicaStream:
                         to_offset=decision.offset,
                     )
                     failpoint("replication.follower.before_restart")
-                    following.restart_at(decision.offset, producers)
+                    following.restart_at(decision.offset, data.producers)
                 case Refuse():
                     if note_refusal(following, decision):
                         self._identity.note_refusal(following.replica.topic_id_partition)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from logcluster.broker.replication.following import Following
 from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.replication.follower import FollowerDecision, Refuse
+from logcluster.core.replication.follower import FollowerDecision, Refuse, Truncate
 from logcluster.runtime.event_log import get_logger
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 
@@ -33,6 +33,27 @@ def guarded(
         leader_log_end_offset=response.log_end_offset,
         history_epoch=registration.history_epoch,
     )
+
+
+def cuts_compacted_records(
+    following: Following, decision: Truncate, response: pb.PartitionData, image: MetadataImage, broker_id: int
+) -> bool:
+    """Whether a truncation gives up records in whose favor compaction may have removed earlier ones.
+
+    What is left would lack values and producer state that the leader has, so the log must be fetched again.
+
+    Raises:
+        StorageFailure: the disk failed.
+    """
+    replica = following.replica
+    registration = image.partition(replica.topic_id, replica.index)
+    if registration is None or broker_id in registration.in_sync_replicas:
+        return False
+    # A pass that is in progress, or was interrupted, is not in the clean offset yet.
+    compacted_to = max(
+        replica.log.compaction.clean_offset, replica.high_watermark if replica.config.is_compacted else 0
+    )
+    return max(decision.offset, response.diverging_epoch.end_offset) < compacted_to
 
 
 def note_refusal(following: Following, refusal: Refuse) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.broker.replication import truncation_guard
 from logcluster.broker.replication.compactor import Compactor
 from logcluster.client.client import Client
 from logcluster.core.compaction.selection import Selection
@@ -154,6 +155,29 @@ async def _deletion_missed(stage: Stage) -> None:
     await stage.running(second)
 
 
+async def _replacement_given_up(stage: Stage) -> None:
+    first, second = stage.others(stage.controller())
+    profiles = Profiles(stage)
+    await profiles.create(first, second)
+    await profiles.write(b"replaced", b"old")
+    await profiles.update(KEY_COUNT)
+    surviving = dict(profiles.newest)
+    stage.crash(second)
+    await profiles.write(b"replaced", b"new")
+    await profiles.update(60)
+    await profiles.compacted(first)
+    stage.crash(first)
+    await stage.running(second)
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) is None, "the partition has no leader")
+    await stage.ask(lambda client: client.admin.elect_leaders([(TOPIC, 0)], unclean=True))
+    await stage.running(first)
+    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 2, "both replicas are in sync again")
+    stage.crash(second)
+    await stage.wait_until(lambda: stage.leader_of(TOPIC) == first, "the first replica is the leader again")
+    profiles.newest = surviving
+    await profiles.look()
+
+
 OPTIONS: Final = StageOptions(
     settings={
         "broker.compaction_check_interval_ms": 50,
@@ -196,6 +220,17 @@ SCENARIOS: Final = (
         patch=Patch(
             Edit(Compactor._is_everywhere, "set(registration.replicas) <= set(registration.in_sync_replicas)", "True")
         ),
+        options=OPTIONS,
+    ),
+    Scenario(
+        name="replacement-given-up",
+        title="After an unclean election, a follower truncates a key's new value, and has compacted the old one away",
+        source="compaction assumes that committed records stay",
+        safeguard="a follower that must truncate compacted records fetches the whole log again",
+        ablation="compacted-log-is-refetched",
+        expected=frozenset({"script-value-lost"}),
+        play=_replacement_given_up,
+        patch=Patch(Edit(truncation_guard.cuts_compacted_records, "< compacted_to", "< 0")),
         options=OPTIONS,
     ),
 )
