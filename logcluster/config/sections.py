@@ -287,7 +287,8 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """The controller fences a broker after this long if its connection is lost but it still responds to probes."""
     torn_log_wait_ms: Milliseconds = 30_000
     """After all in-sync replicas were down, how long the controller waits for another replica before it elects one
-    that stopped uncleanly, and whose log may be torn or an old copy."""
+    that stopped uncleanly, and whose log may be torn or an old copy. The wait continues while fewer than
+    `min.insync.replicas` replicas are active."""
     replica_lag_time_max_ms: Dynamic[Milliseconds] = 10_000
     """A follower that has not caught up for this long is removed from the in-sync replicas."""
     retention_check_interval_ms: Dynamic[Milliseconds] = 300_000

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from logcluster.core.controller.requests import Heartbeat
 from logcluster.core.controller.state import PartitionKey
+from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.log_comparison import best_copies, common_end
@@ -47,10 +48,12 @@ class LogReports:
         self._reported: dict[int, set[PartitionKey]] = {}
         self._wait_ms = wait_ms
         self._now_ms = 0
+        self._feature_level = 0
 
     def note(self, heartbeat: Heartbeat, image: MetadataImage, *, now_ms: int) -> bool:
         """Record the reports in a heartbeat. Returns whether logs that it does not name have become verified."""
         broker_id, self._now_ms = heartbeat.broker_id, now_ms
+        self._feature_level = image.feature_level
         has_gained_trust = broker_id in self._doubted and not heartbeat.has_unverified_logs
         self._doubted.discard(broker_id)
         if heartbeat.has_unverified_logs:
@@ -114,9 +117,19 @@ class LogReports:
         return max(partition.leader_epoch, *(entry.report.leader_epoch for entry in entries.values()))
 
     def choose(
-        self, partition: PartitionRegistration, eligible: Sequence[int], active: Set[int], *, may_wait: bool
+        self,
+        partition: PartitionRegistration,
+        eligible: Sequence[int],
+        active: Set[int],
+        *,
+        may_wait: bool,
+        min_in_sync: int,
     ) -> int | None:
-        """Return the replica that should lead, or None if no eligible one is active or the election must wait."""
+        """Return the replica that should lead, or None if no eligible one is active or the election must wait.
+
+        From feature level 4 on, the wait for an absent replica ends only when `min_in_sync` others have reported. Fewer
+        could commit nothing, so their election would risk the absent replica's records only to serve reads.
+        """
         candidates = [member for member in eligible if member in active]
         if not candidates or len(partition.replicas) == 1:
             return next(iter(candidates), None)
@@ -142,7 +155,11 @@ class LogReports:
                 overall = _best(partition, eligible, logs)  # its broker may have failed again
                 is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
             else:
-                is_decided = len(candidates) == len(eligible) or not _is_contradicted(partition, logs[best], logs)
+                has_enough = len(logs.keys() & active) >= min_in_sync or self._feature_level < UNCLEAN_EPOCH_LEVEL
+                is_decided = all(member in logs for member in candidates) and (
+                    len(candidates) == len(eligible)
+                    or (has_enough and not _is_contradicted(partition, logs[best], logs))
+                )
             if is_decided:
                 probe("controller.election.logs_compared")
                 return best

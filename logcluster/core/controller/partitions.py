@@ -183,12 +183,13 @@ def elect(
         probe("controller.election.in_sync_replicas_inactive")
         return Election(None, in_sync)
     may_wait = not (wish.allow_unclean or rules.is_unclean_allowed)
-    best = live.logs.choose(before, eligible, active, may_wait=may_wait)
+    min_in_sync = rules.effective_min_in_sync(before)
+    best = live.logs.choose(before, eligible, active, may_wait=may_wait, min_in_sync=min_in_sync)
     if best is not None:
         probe("controller.election.eligible_replica")
         return Election(best, (best,))
     if not eligible:
-        last = live.logs.choose(before, last_known, active, may_wait=may_wait)
+        last = live.logs.choose(before, last_known, active, may_wait=may_wait, min_in_sync=min_in_sync)
         if last is not None:
             probe("controller.election.last_known_leader")
             return Election(last, (last,), is_unclean=not rules.is_synced)

@@ -19,7 +19,9 @@ _SOURCE: Final = "KIP-966; a machine restored from a snapshot"
 _LOSS: Final = frozenset({"lost-write", "committed-record-lost"})
 _NO_CHECKPOINTS: Final = StageOptions(settings={"data.checkpoint_interval_ms": 600_000})
 """Replicas then forget their high watermark in a crash, so that no refusal to truncate hides a wrong election."""
-_WAITS_BRIEFLY: Final = StageOptions(settings={"broker.torn_log_wait_ms": 300, "data.checkpoint_interval_ms": 100})
+_WAITS_BRIEFLY: Final = StageOptions(
+    brokers=5, settings={"broker.torn_log_wait_ms": 300, "data.checkpoint_interval_ms": 100}
+)
 
 
 async def _outage(stage: Stage, *, is_clean_copy: bool = False) -> tuple[int, int]:
@@ -50,31 +52,37 @@ async def _returns_first(stage: Stage, *, is_clean_copy: bool = False, restarts_
     await stage.running(intact)
 
 
-async def _is_elected(stage: Stage) -> None:
-    old, intact = await _outage(stage)
-    stage.excuse_leaders("orders")
-    await stage.running(old)
-    await stage.wait_until(lambda: stage.leader_of("orders") == old, "the old copy leads")
-    await stage.running(intact)
-    await stage.sleep(2_000)
-
-
-async def _third_replica_has_more(stage: Stage) -> None:
+async def _outage_of_three(stage: Stage, *, third_has_more: bool) -> int:
+    """Let an old copy return beside a replica that is not eligible, and one of them lead. Returns the absent one."""
     old, absent, third = stage.others(stage.controller())[:3]
     await stage.create_topic("orders", [old, absent, third])
     writer = await stage.writer()
     await stage.send(writer, "orders", 3)
     copy = stage.machine(old).copy_disk()
-    await stage.send(writer, "orders", 3)
+    if third_has_more:
+        await stage.send(writer, "orders", 3)
     stage.crash(third)
     await stage.wait_until(lambda: third not in stage.in_sync("orders"), "the third replica is not eligible")
-    await stage.sleep(100)
+    if not third_has_more:
+        await stage.send(writer, "orders", 3)
+        stage.excuse_leaders("orders")
+    await stage.sleep(400)
     stage.crash(old, absent)
     stage.machine(old).restore_disk(copy)
     await stage.running(third)
     await stage.wait_until(lambda: stage.leader_of("orders") is None, "the partition has no leader")
     await stage.running(old)
     await stage.wait_until(lambda: stage.leader_of("orders") is not None, "the wait has ended")
+    return absent
+
+
+async def _is_elected(stage: Stage) -> None:
+    await stage.running(await _outage_of_three(stage, third_has_more=False))
+    await stage.sleep(2_000)
+
+
+async def _third_replica_has_more(stage: Stage) -> None:
+    await _outage_of_three(stage, third_has_more=True)
 
 
 async def _voter_returns(stage: Stage) -> None:
@@ -137,6 +145,17 @@ SCENARIOS: Final = (
         play=partial(_returns_first, restarts_cleanly=True),
         options=_NO_CHECKPOINTS,
         patch=Patch(Edit(LogManager.close, "bool(self.unverified)", "False")),
+    ),
+    Scenario(
+        name="old-copy-outlasts-the-wait",
+        title="An old copy is elected although it can commit nothing alone, because the intact replica is late",
+        source=_SOURCE,
+        safeguard="the wait for an absent replica ends only when enough others are present to commit records",
+        ablation="wait-ends-with-min-isr",
+        expected=_LOSS,
+        play=_returns_first,
+        options=StageOptions(settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300}),
+        patch=Patch(Edit(LogReports.choose, ">= min_in_sync", ">= 1")),
     ),
     Scenario(
         name="old-copy-beside-third-replica",

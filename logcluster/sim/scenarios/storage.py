@@ -214,7 +214,7 @@ SCENARIOS: Final = (
         ablation="middle-corruption-quarantine",
         expected=frozenset({"lost-write"}),
         play=_rot_in_the_middle,
-        options=StageOptions(settings={"broker.torn_log_wait_ms": 1}),  # the wait would hide the ablation
+        options=StageOptions().trusting(),
     ),
     Scenario(
         name="rot-after-power-loss",

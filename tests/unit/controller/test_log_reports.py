@@ -92,18 +92,29 @@ def test_an_active_replica_is_awaited(down):
     ("third", "leader_id"),
     [
         ({"end_offset": 3}, 0),
-        ({"end_offset": 9}, 0),
-        ({"end_offset": 9, "high_watermark": 6}, None),
+        ({"end_offset": 9}, 2),
+        ({"end_offset": 9, "high_watermark": 6, "epochs": ((0, 0), (1, 4))}, None),
         ({"end_offset": 5, "epochs": ((0, 0), (1, 4))}, None),
     ],
 )
 def test_the_wait_does_not_end_for_a_log_that_is_shown_to_lack_records(down, third, leader_id):
     comes_back(down, 2, **third)
-    down.crash(2)
     comes_back(down, 0, 5)
     down.now_ms += WAIT_MS
     report(down, 0, 5)
     assert down.part().leader_id == leader_id
+
+
+def test_a_replica_that_could_commit_nothing_alone_waits_for_the_intact_one(down):
+    comes_back(down, 0, 3)
+    down.now_ms += 100 * WAIT_MS
+    report(down, 0, 3)
+    down.register(1, incarnation=b"b", feature_level_max=4)
+    down.beat(1, has_unverified_logs=True)  # its first reports are about other partitions
+    report(down, 0, 3)
+    assert down.part().leader_id is None
+    report(down, 1, 6)
+    assert down.part().leader_id == 1
 
 
 def test_the_new_epoch_is_above_those_of_the_logs(down):
