@@ -25,8 +25,9 @@ from evidence import readers
 from evidence.part import SCRATCH, Part, Step
 from fuzz.targets import TARGETS
 from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.run import PARTS as WORKLOADS
+from logcluster.sim.run import PARTS
 
+WORKLOADS: Final = tuple(part.replace("_", "-") for part in PARTS)
 CRASH_SHARDS: Final = 100
 FUZZ_S: Final = 600
 SHORT_FUZZ_S: Final = 30

@@ -399,6 +399,10 @@ class SimulatedDisk:
         _sync_tree(other._root)
         return other
 
+    def replace(self, disk: SimulatedDisk) -> None:
+        """Take the place of another disk in its machine, which boots anew."""
+        self.incarnation, self.capacity_bytes, self._boots = disk.incarnation + 1, disk.capacity_bytes, disk._boots + 1
+
     def fail_next(self, operation: str, error_number: int, *, path_contains: str = "", count: int = 1) -> None:
         """Let the next `count` operations of this name, on paths that contain the text, raise the error.
 

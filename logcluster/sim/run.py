@@ -26,6 +26,7 @@ from logcluster.runtime.clock import perf_counter_ns
 from logcluster.sim import ablations
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
 from logcluster.sim.event_loop import SimulationDeadlock, SimulationError, SimulationTimeUp
+from logcluster.sim.faults import old_copies
 from logcluster.sim.faults.allowed_damage import AllowedDamage
 from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.faults.injector import Injector
@@ -97,7 +98,18 @@ TOLERATED: Final = frozenset({"stale-list-offsets"})
 
 Mode = Literal["promised", "beyond"]
 Part = Literal[
-    "transactions", "schedules", "queues", "kafka", "moves", "racks", "routing", "mqtt", "sqs", "tiering", "standby"
+    "transactions",
+    "schedules",
+    "queues",
+    "kafka",
+    "moves",
+    "racks",
+    "routing",
+    "mqtt",
+    "sqs",
+    "tiering",
+    "standby",
+    "old_copies",
 ]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
 """Of the workload, which some seeds have. The parts after Kafka occur only on request."""
@@ -123,6 +135,7 @@ class RunOptions:
         sqs: SQS clients send and receive.
         standby: run two clusters, one of which follows the other. Such a run has its own workload and phases.
         tiering: topics are tiered, and the object store has faults of its own.
+        old_copies: nodes return with old copies of their disks, in addition to the faults that the seed draws.
     """
 
     seed: int
@@ -142,6 +155,7 @@ class RunOptions:
     sqs: bool = False
     standby: bool = False
     tiering: bool = False
+    old_copies: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,6 +236,8 @@ def _run_cluster(options: RunOptions) -> RunResult:
     plan = options.plan
     if plan is None:
         plan = _draw_plan(options)
+        if _needs(options, "old_copies"):
+            plan = old_copies.with_old_copies(plan, random.Random(f"{options.seed}/old-copies"))
     kafka = _draw_kafka(options)
     world = World(options.seed, replace(world_options, serves_kafka=kafka is not None))
     workload_options = replace(_draw_workload(options, world), kafka=kafka, moves=_needs(options, "moves"))
@@ -242,6 +258,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
         parts.tiering = TieringWorkload(world, workload, invariants.context, plan)
     world.on_unexpected = _note_unexpected(parts)
     world.on_disk_lost = Operator(world).disk_lost
+    world.on_old_copy = invariants.excuse_weak_topics
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(captured(world))
         hits = stack.enter_context(probes.counting())
@@ -326,6 +343,8 @@ def _draw_world(options: RunOptions) -> WorldOptions:
         world_options = replace(world_options, settings=settings, serves_mqtt=True)
     if _needs(options, "tiering"):
         world_options = replace(world_options, settings={**world_options.settings, **TIERING_SETTINGS})
+    if _needs(options, "old_copies"):
+        world_options = replace(world_options, settings={**world_options.settings, **old_copies.SETTINGS})
     return replace(world_options, serves_sqs=_needs(options, "sqs"))
 
 

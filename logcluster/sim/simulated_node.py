@@ -206,11 +206,13 @@ class SimulatedNode:
         """
         if self.state != "down":
             raise ValueError(f"{self.name} is {self.state}; only the disk of a node that is down can be replaced")
-        self._world.timeline.note("old_copy", node=self.name)
-        copy.disk.incarnation, copy.disk.capacity_bytes = self.disk.incarnation + 1, self.disk.capacity_bytes
+        self._world.timeline.note("old_copy", node=self.name, voter=with_quorum)
+        copy.disk.replace(self.disk)
         for store in copy.stores.values():
             store.crash()
         self.disk, self.stores = copy.disk, copy.stores if with_quorum else {**copy.stores, "quorum": self.store}
+        if self._world.on_old_copy is not None:
+            self._world.on_old_copy()
 
     # -- inside ---------------------------------------------------------------------------------------------------
 

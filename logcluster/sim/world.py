@@ -125,6 +125,8 @@ class World:
         self.observers: list[Observer] = []
         self.on_disk_lost: Callable[[int], None] | None = None
         """Called with a node whose disk was replaced by an empty one."""
+        self.on_old_copy: Callable[[], None] | None = None
+        """Called when a disk was replaced by an old copy."""
         self.open_object_store: Callable[[int], ObjectStore] | None = None
         """Returns a node's client of the object store. Nodes use it if they have a `tiering.url`."""
         self.on_unexpected: Callable[[str, BaseException | None], None] | None = None

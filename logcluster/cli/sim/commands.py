@@ -88,6 +88,9 @@ MovesOption = Annotated[
 RacksOption = Annotated[
     bool | None, typer.Option("--racks", help="Put nodes and clients into racks, so consumers read from followers.")
 ]
+OldCopiesOption = Annotated[
+    bool | None, typer.Option("--old-copies", help="Also restart nodes from old copies of their disks.")
+]
 RoutingOption = Annotated[
     bool | None, typer.Option("--routing", help="Publish and consume through exchanges and named queues.")
 ]
@@ -179,6 +182,7 @@ def run(  # noqa: PLR0913  (one per option)
     kafka: Annotated[bool | None, typer.Option("--kafka", help="Include Kafka clients in every run.")] = None,
     moves: MovesOption = None,
     racks: RacksOption = None,
+    old_copies: OldCopiesOption = None,
     routing: RoutingOption = None,
     mqtt: MqttOption = None,
     sqs: SqsOption = None,
@@ -207,6 +211,7 @@ def run(  # noqa: PLR0913  (one per option)
         kafka=kafka,
         moves=moves,
         racks=racks,
+        old_copies=old_copies,
         routing=routing,
         mqtt=mqtt,
         sqs=sqs,
@@ -239,6 +244,7 @@ def _options(**given: object) -> dict[str, Any]:
     """Options of a run that were given; the others keep the defaults of `RunOptions`."""
     if given.get("standby"):
         others = [f"--{name}" for name in ("moves", "racks", "routing", "mqtt", "sqs", "tiering") if given.get(name)]
+        others += ["--old-copies"] if given.get("old_copies") else []
         if others or given.get("mode") == "beyond":
             conflict = others[0] if others else "--mode beyond"
             raise typer.BadParameter(f"--standby has its own workload and cannot be combined with {conflict}")

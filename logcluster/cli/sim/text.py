@@ -30,6 +30,7 @@ OPTION_NAMES: Final = {
     "kafka": "--kafka",
     "moves": "--moves",
     "racks": "--racks",
+    "old_copies": "--old-copies",
     "routing": "--routing",
     "mqtt": "--mqtt",
     "sqs": "--sqs",

@@ -50,6 +50,7 @@ class Profile:
         in_order: fault sequences. Most plans contain one of them.
         transactions, schedules, queues, kafka, moves, racks, routing, mqtt, sqs, tiering: always include this workload.
         standby: run a second cluster as a standby.
+        old_copies: add old copies of disks to the plan.
     """
 
     ingredients: Sequence[Ingredient]
@@ -66,6 +67,7 @@ class Profile:
     sqs: bool = False
     standby: bool = False
     tiering: bool = False
+    old_copies: bool = False
 
     @property
     def faults(self) -> frozenset[str]:

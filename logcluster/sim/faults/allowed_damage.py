@@ -10,6 +10,7 @@ or a full disk costs no copy. Each kind of damage costs the following:
                                                 never combined with damaged batches on the same node
     indexes, epochs, snapshots, markers         nothing: they are derived, rebuilt, and never trusted alone
     a failed sync                               a copy, until the directory is restarted and all is in sync again
+    an old copy of a disk                       a copy, until all is in sync again; for voters, see `old_copies`
     a lost disk                                 a copy, and permanently a voter: a node with a new disk is a different
                                                 voter, and a majority of the voters must keep their disks
 
@@ -34,6 +35,7 @@ class DamageClass(StrEnum):
     DERIVED = "derived"
     SYNC_FAILED = "sync-failed"
     DISK_LOST = "disk-lost"
+    OLD_COPY = "old-copy"
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,6 +58,7 @@ class FaultKind(StrEnum):
     STALE_BLOCK = "stale-block"
     DERIVED_DAMAGE = "derived-damage"
     WIPE = "wipe"
+    OLD_COPY = "old-copy"
 
 
 class FaultGroup(StrEnum):
@@ -305,4 +306,14 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
         },
     ),
     FaultKind.WIPE: KindSpec(_X, "crash {targets}, replace its disk with an empty one, restart after {duration_ms} ms"),
+    FaultKind.OLD_COPY: KindSpec(
+        _X,
+        "copy the disk of {targets} (stopped: {stopped}); after {duration_ms} ms, the last {down_ms} of them down, "
+        "start from the copy (voter too: {voter})",
+        arguments={
+            "down_ms": ArgumentSpec(50, 1, 600_000),
+            "stopped": ArgumentSpec(False),
+            "voter": ArgumentSpec(True),
+        },
+    ),
 }

@@ -8,6 +8,8 @@ from typing import Any, Literal, Protocol
 from logcluster.node import Node
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.sim.loopback import LoopbackNetwork
+from logcluster.sim.simulated_node import DiskCopy
+from logcluster.storage.kv_store import MemoryKeyValueStore
 
 NodeState = Literal["down", "starting", "running", "stopping"]
 
@@ -25,12 +27,6 @@ class FaultClock(Protocol):
 
     skew_ms: int
     drift: float
-
-
-class FaultStore(Protocol):
-    """The key-value store of one node's quorum."""
-
-    def fail_after(self, write_count: int) -> None: ...
 
 
 class FaultNode(Protocol):
@@ -54,7 +50,7 @@ class FaultNode(Protocol):
     @property
     def disk(self) -> SimulatedDisk: ...
     @property
-    def store(self) -> FaultStore: ...
+    def store(self) -> MemoryKeyValueStore: ...
     @property
     def clock(self) -> FaultClock: ...
     def start(self) -> None: ...
@@ -63,6 +59,8 @@ class FaultNode(Protocol):
     def pause(self) -> None: ...
     def resume(self) -> None: ...
     def wipe(self) -> None: ...
+    def copy_disk(self) -> DiskCopy: ...
+    def restore_disk(self, copy: DiskCopy, *, with_quorum: bool = False) -> None: ...
     def set_slowness(self, factor: float) -> None: ...
 
 

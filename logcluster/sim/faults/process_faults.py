@@ -42,7 +42,7 @@ async def quick_restart(active: ActiveFault) -> None:
 async def shutdown(active: ActiveFault) -> None:
     try:
         for node_id in active.node_ids:
-            await _stop(active, node_id)
+            await stop(active, node_id)
         await active.last()
     finally:
         for node_id in active.node_ids:
@@ -50,7 +50,7 @@ async def shutdown(active: ActiveFault) -> None:
             active.let_up(node_id)
 
 
-async def _stop(active: ActiveFault, node_id: int) -> None:
+async def stop(active: ActiveFault, node_id: int) -> None:
     """Controlled shutdown, for as long as the fault lasts."""
     active.tools.holds[node_id].down.hold(active.number, None)
     try:
@@ -67,7 +67,7 @@ async def rolling_restart(active: ActiveFault) -> None:
     for node_id in node_ids:
         try:
             if active.fault.flag("controlled"):
-                await _stop(active, node_id)
+                await stop(active, node_id)
             active.take_down(node_id)
             await active.sleep(down_ms)
         finally:

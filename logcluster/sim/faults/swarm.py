@@ -29,6 +29,8 @@ FAULTS_PER_WINDOW_MAX: Final = 4
 DAMAGE_FAULTS_MAX: Final = 3
 SHARED_MACHINES_FROM: Final = 6
 """So many brokers, or more, run two on each machine, and what may strike all may strike a machine as a whole."""
+ON_REQUEST: Final = frozenset({FaultKind.OLD_COPY})
+"""Kinds that a flag adds to a plan. One more kind in the swarm would change the plan of every known seed."""
 
 # Whom faults are aimed at, and how often (relative weights): roles more than random nodes.
 AIMS: Final[Mapping[str, int]] = {
@@ -166,6 +168,11 @@ RECIPES: Final[Mapping[FaultKind, Recipe]] = {
         lambda rng: {"file": rng.choice(DERIVED_FILES), "how": rng.choice(("flip", "cut", "remove"))},
     ),
     FaultKind.WIPE: Recipe(DAMAGE_AIMS, (50, 2_000)),
+    FaultKind.OLD_COPY: Recipe(
+        {**DAMAGE_AIMS, "controller": 2},
+        (300, 2_500),
+        lambda rng: {"down_ms": log_uniform(rng, 2, 400), "stopped": rng.random() < 0.3, "voter": rng.random() < 0.7},
+    ),
 }
 """How each kind is drawn: one entry for every kind (a test)."""
 
@@ -239,7 +246,7 @@ class _Swarm:
         if mode == "beyond" and FaultGroup.DAMAGE not in groups:
             groups.append(FaultGroup.DAMAGE)
         groups = groups or [rng.choice(list(FaultGroup))]
-        candidates = [kind for kind in FaultKind if KINDS[kind].group in groups]
+        candidates = [kind for kind in FaultKind if KINDS[kind].group in groups and kind not in ON_REQUEST]
         self.kinds = [kind for kind in candidates if rng.random() < 0.5] or [rng.choice(candidates)]
         self._weights = [RECIPES[kind].weight * rng.choice((1, 1, 2, 4)) for kind in self.kinds]
         self._rate = rng.choice((0.5, 1, 1, 2, 3))

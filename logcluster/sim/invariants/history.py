@@ -70,6 +70,7 @@ class PartitionHistory:
         "holders_required",
         "is_compacted",
         "is_tainted",
+        "is_void",
         "key",
         "name",
         "on_commit",
@@ -92,6 +93,8 @@ class PartitionHistory:
         self.is_tainted = False
         self.is_compacted = False
         """Whether batches, and records of them, may be gone that newer ones replace."""
+        self.is_void = False
+        """Its only copy may have gone back in time without an unclean election, so no leader is compared with it."""
         self.was_async = False
         """Whether a replica ever counted its page cache as held: then only page caches are compared."""
         self.on_commit: CommitListener | None = None

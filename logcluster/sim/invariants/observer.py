@@ -79,6 +79,12 @@ class Invariants:
         for key, history in self._context.histories.items():
             history.is_tainted = history.is_tainted or key.topic_id == topic_id
 
+    def excuse_weak_topics(self) -> None:
+        """Allow the same for topics that may have had their only durable copy on one disk, which went back in time."""
+        for history in self._context.histories.values():
+            if history.was_async or history.holders_required == 1:
+                history.is_tainted = history.is_void = True
+
     def _follow_disks(self) -> None:
         self._durability.follow_disks()
         self.moves.follow_disks()

@@ -39,6 +39,8 @@ class Quorum:
         self._committed: dict[int, CommittedEntry] = {}
         self._last_index = 0
         self._promised: dict[tuple[int, bytes], HardState] = {}
+        self._promised_in: dict[tuple[int, bytes], object] = {}
+        """The store that holds each voter's promise. An old copy of it has forgotten the promise."""
         self._leaders: dict[int, Watch] = {}
         self._stores: dict[int, object] = {}
         self._wiped: dict[int, None] = {}
@@ -76,6 +78,9 @@ class Quorum:
         """epoch-regression: of what was once durable, the term never falls and the vote of a term never changes."""
         hard_state = state.hard_state
         voter = state.own_id
+        if self._promised_in.get(voter) is not watch.machine.store:
+            self._promised_in[voter] = watch.machine.store
+            self._promised.pop(voter, None)
         promised = self._promised.get(voter)
         if promised is not None and (
             hard_state.term < promised.term

@@ -118,7 +118,7 @@ class Replication:
         """
         history = copy.history
         epoch, high_watermark = leader.leader_epoch, partition.high_watermark
-        if history.is_tainted and epoch < max(history.start_by_epoch, default=0):
+        if history.is_void or (history.is_tainted and epoch < max(history.start_by_epoch, default=0)):
             return False
         mismatch = copy.look(partition.log.log_end_offset)
         if mismatch is not None and mismatch.offset < high_watermark:

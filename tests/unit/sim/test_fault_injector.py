@@ -106,6 +106,20 @@ def test_each_kind_strikes_and_the_cluster_recovers(kind: FaultKind) -> None:
     assert all(not link.is_cut for link in stage.world.network._links.values())
 
 
+@pytest.mark.parametrize("is_behind", [False, True])
+def test_a_voter_goes_back_only_if_the_others_have_its_entries(is_behind: bool) -> None:
+    absence = [fault(FaultKind.CRASH, "node:2", duration_ms=2_500, number=2)] if is_behind else []
+    stage = Stage(fault(FaultKind.OLD_COPY, "node:1", duration_ms=2_000), *absence).run()
+    assert [entry.facts["voter"] for entry in stage.notes("old_copy")] == [not is_behind]
+    assert stage.world.nodes[1].disk.boot_id() != stage.world.nodes[0].disk.boot_id()
+
+
+def test_no_old_copy_returns_while_another_node_is_damaged() -> None:
+    wipe = fault(FaultKind.WIPE, "node:2", at_ms=200, duration_ms=600, number=2)
+    stage = Stage(fault(FaultKind.OLD_COPY, "node:1"), wipe, duration_ms=900).run()
+    assert (list(stage.injector.skipped), stage.notes("old_copy")) == ([1], [])
+
+
 def test_the_same_seed_and_plan_give_the_same_run() -> None:
     faults = (fault(FaultKind.POWER_LOSS, "leader"), fault(FaultKind.BIT_FLIP, "random", at_ms=800, number=2))
     first, second = Stage(*faults, seed=7).run(), Stage(*faults, seed=7).run()

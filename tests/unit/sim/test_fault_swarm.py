@@ -7,9 +7,10 @@ import pytest
 
 from logcluster.runtime.failpoints import FAILPOINTS
 from logcluster.sim.faults.kinds import KINDS, FaultGroup, FaultKind
+from logcluster.sim.faults.old_copies import with_old_copies
 from logcluster.sim.faults.plan import Plan
 from logcluster.sim.faults.sequences import SEQUENCES
-from logcluster.sim.faults.swarm import RECIPES, draw_plan, log_uniform
+from logcluster.sim.faults.swarm import ON_REQUEST, RECIPES, draw_plan, log_uniform
 
 PLANS = [draw_plan(random.Random(seed), brokers=3, duration_ms=8_000) for seed in range(400)]
 
@@ -38,7 +39,15 @@ def test_all_faults_are_over_at_the_end() -> None:
 def test_every_kind_has_a_recipe_and_is_drawn() -> None:
     assert set(RECIPES) == set(FaultKind)
     drawn = Counter(fault.kind for plan in PLANS for fault in plan.faults)
-    assert set(drawn) == set(FaultKind)
+    assert set(drawn) == set(FaultKind) - ON_REQUEST
+
+
+def test_old_copies_are_added_to_the_faults_of_a_seed() -> None:
+    for seed, plan in enumerate(PLANS[:50]):
+        faults = with_old_copies(plan, random.Random(seed)).faults
+        assert [fault for fault in faults if fault in plan.faults] == list(plan.faults)
+        assert any(fault.kind is FaultKind.OLD_COPY for fault in faults)
+        assert all(fault.end_ms <= plan.duration_ms for fault in faults)
 
 
 def test_seeds_differ_in_kinds_and_some_have_no_fault() -> None:
