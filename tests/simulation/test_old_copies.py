@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from logcluster.sim.run import RunOptions, run_seed
 from logcluster.sim.scenarios import SCENARIOS
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 
@@ -113,3 +114,10 @@ def test_a_fork_is_kept_until_an_operator_decides() -> None:
     found = findings(script, data__checkpoint_interval_ms=100)
     assert any("lost-write" in finding for finding in found)
     assert not any("off-script" in finding or "no-convergence" in finding for finding in found)
+
+
+@pytest.mark.timeout(300)
+def test_a_seed_with_old_copies_passes() -> None:
+    result = run_seed(RunOptions(seed=6, old_copies=True))
+    assert [str(finding) for finding in result.findings] == []
+    assert any(entry.kind == "old_copy" for entry in result.timeline)

@@ -72,7 +72,7 @@ def test_the_full_test_has_every_kind_of_part_and_fits_its_budget(commit: str) -
     assert sum(part.minutes / (2 if part.is_single_core else 1) for part in full) <= 120
 
     commands = [part.steps[0].command for part in full if part.group == "sim-combined"]
-    combinations = [{name for name in WORKLOADS if f"--{name}" in command} for command in commands]
+    combinations = [{name for name in WORKLOADS if f"--{name}".replace("_", "-") in command} for command in commands]
     assert set().union(*combinations) == set(WORKLOADS)
     assert all(len(workloads) >= 2 or workloads == {"standby"} for workloads in combinations)
 
