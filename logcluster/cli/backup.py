@@ -108,7 +108,8 @@ async def ls(
         )
     _print(settings, statuses, "complete")
     readable = [status.facts for status in statuses if status.facts is not None]
-    times = [facts.time_ms for facts in readable if facts.selected_topics is None and not facts.left_out_topics]
+    whole = [facts for facts in readable if facts.selected_topics is None]
+    times = [facts.time_ms for facts in whole if not (facts.left_out_topics or facts.losses)]
     if age_ms_max is not None and _now_ms() - max(times, default=0) > age_ms_max:
         raise CommandFailed(
             f"no backup of the whole cluster is newer than {max_age}",
@@ -305,7 +306,7 @@ def _print(settings: Settings, statuses: Sequence[BackupStatus], good_state: str
     rows: list[dict[str, object]] = []
     for status in statuses:
         facts = status.facts
-        state = "partial" if facts is not None and facts.left_out_topics else good_state
+        state = "partial" if facts is not None and (facts.left_out_topics or facts.losses) else good_state
         row: dict[str, object] = {"backup_id": status.backup_id, "state": "damaged" if status.problems else state}
         if settings.is_json:
             row["problems"] = list(status.problems)

@@ -29,7 +29,12 @@ BACKUP_ID: Final = re.compile(r"[0-9]{8}-[0-9]{6}\.[0-9]{3}-[0-9a-f]{8}")
 CHUNK_SIZE_BYTES: Final = 2 << 20
 """A chunk is closed at about this size. Its last batch may take it further."""
 FILE_SIZE_BYTES_MAX: Final = 32 << 20
-_LOSS_WARNINGS: Final = ("earlier records were deleted during the backup", "that ACLs hide from its user")
+_OLD_LOSS: Final = re.compile(
+    r"\S+ starts at offset [0-9]+: earlier records were deleted during the backup"
+    r"|the backup lacks the AMQP definitions that ACLs hide from its user"
+)
+_OLD_OMISSION: Final = re.compile(r"and ([0-9]+) more warnings")
+"""These texts are part of the format of release 0.13.0, whose manifests record a loss in no other way."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME_FORMAT: Final = "%Y%m%d-%H%M%S.%f"
 
@@ -111,6 +116,8 @@ class BackupFacts:
     """The topics that are missing because they were being restored. If there are any, the backup is partial."""
     excluded_patterns: tuple[str, ...] = ()
     """The patterns of the topics that were excluded on purpose."""
+    losses: tuple[str, ...] = ()
+    """What the backup lacks, or may lack, of its instant. Only release 0.13.0 completed such backups."""
 
 
 class Manifest(NamedTuple):
@@ -119,11 +126,6 @@ class Manifest(NamedTuple):
     facts: BackupFacts
     sections: Mapping[str, ChunkList]
     topics: tuple[StoredTopic, ...]
-
-
-def known_losses(facts: BackupFacts) -> tuple[str, ...]:
-    """What a backup lacks of its cut. Releases up to 0.13.0 only warned of it, where later ones fail."""
-    return tuple(warning for warning in facts.warnings if warning.endswith(_LOSS_WARNINGS))
 
 
 def new_backup_id(now_ms: int, random_bits: int, *, after: str | None) -> str:
@@ -221,7 +223,16 @@ def _facts(value: Any) -> BackupFacts:
         warnings=_texts(value["warnings"]),
         left_out_topics=_texts(value.get("left_out_topics", ())),
         excluded_patterns=_texts(value.get("excluded_patterns", ())),
+        losses=_texts(value["losses"]) if "losses" in value else tuple(_old_losses(_texts(value["warnings"]))),
     )
+
+
+def _old_losses(warnings: Iterable[str]) -> Iterator[str]:
+    for warning in warnings:
+        if _OLD_LOSS.fullmatch(warning):
+            yield warning
+        elif omitted := _OLD_OMISSION.fullmatch(warning):
+            yield f"records may be missing, because {omitted[1]} warnings of this backup were not recorded"
 
 
 def _reference(value: Any) -> FileReference:

@@ -14,7 +14,7 @@ from logcluster.apps.backup.appending import PartitionAppender, Writer, restored
 from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.letter_routes import check_letter_routes
-from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest, known_losses
+from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.selection import choose_backup, has_records, older_backups_with_records, topic_names
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt, sections
@@ -155,7 +155,7 @@ class _Restore:
             )
         if names is None and facts.excluded_patterns:
             self._warnings.append(f"the backup excludes the topics that match {_listed(facts.excluded_patterns)}")
-        self._warnings += [f"the backup is incomplete: {loss}" for loss in known_losses(facts)]
+        self._warnings += [f"the backup is incomplete: {loss}" for loss in facts.losses]
         if names is None and facts.selected_topics is not None:
             names = {name: name for name in facts.selected_topics}
             self._warnings.append("this is a backup of single topics, not of the whole cluster")

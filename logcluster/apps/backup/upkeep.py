@@ -16,7 +16,6 @@ from logcluster.apps.backup.manifest import (
     BackupFacts,
     FileReference,
     Manifest,
-    known_losses,
     manifest_name,
 )
 from logcluster.apps.backup.progress import Meter, OnProgress
@@ -111,7 +110,7 @@ async def verify_backups(
                     problems = await verifier.problems_of(await archive.manifest(status.backup_id))
                 except BackupDamaged as error:
                     problems = (error.message,)
-                problems += known_losses(status.facts)
+                problems += status.facts.losses
                 statuses[position] = BackupStatus(backup_id=status.backup_id, facts=status.facts, problems=problems)
     return statuses
 
@@ -226,7 +225,7 @@ def _plan(statuses: list[BackupStatus], keep: int) -> tuple[list[str], list[Back
 
 
 def _lacking(facts: BackupFacts) -> tuple[str, ...]:
-    losses = ("(losses)",) if known_losses(facts) else ()
+    losses = ("(losses)",) if facts.losses else ()
     return (*facts.left_out_topics, *(f"--exclude {pattern}" for pattern in facts.excluded_patterns), *losses)
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import suppress
-from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
 
@@ -16,11 +15,9 @@ from logcluster.apps.backup import (
     create_backup,
     prune_backups,
     restore_backup,
-    verify_backups,
     writing,
 )
 from logcluster.apps.backup.copying import PartitionCopy
-from logcluster.apps.backup.manifest import decode_manifest, encode_manifest, manifest_name
 from logcluster.apps.backup.targets import Targets
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.model import errors
@@ -170,15 +167,6 @@ def test_a_backup_of_the_cluster_fails_without_its_hidden_definitions(monkeypatc
 
     monkeypatch.setattr(RoutingAdmin, "definitions", definitions)
     play(script)
-
-
-def test_verify_reports_the_losses_that_an_earlier_release_only_warned_of():
-    store, loss = MemoryStore(), "jobs-0 starts at offset 3: earlier records were deleted during the backup"
-    backup_id = play(lambda world, client: create_backup(client, store)).backup_id
-    manifest = decode_manifest(backup_id, store.contents[manifest_name(backup_id)])
-    facts = replace(manifest.facts, warnings=(loss,))
-    store.contents[manifest_name(backup_id)] = encode_manifest(manifest._replace(facts=facts))
-    assert asyncio.run(verify_backups(store))[0].problems == (loss,)
 
 
 def test_a_value_that_compaction_has_erased_leaves_the_backups():

@@ -113,6 +113,33 @@ def test_a_backup_that_left_topics_out_does_not_count_as_a_whole_one(tmp_path):
     assert blocking.prune_backups(tmp_path, keep=1).kept == (whole,)
 
 
+def write_as_release_0_13(root, number, *warnings):
+    path = root / manifest.manifest_name(write_backup(root, number, warnings=warnings, time_ms=2**42))
+    header, facts, rest = path.read_bytes().split(b"\n", 2)
+    old = {key: value for key, value in json.loads(facts).items() if key not in ("excluded_patterns", "losses")}
+    body = json.dumps(old).encode() + b"\n" + rest
+    header = json.dumps({**json.loads(header), "sha256": hashlib.sha256(body).hexdigest()}).encode()
+    path.write_bytes(header + b"\n" + body)
+
+
+@pytest.mark.parametrize(
+    ("warning", "loss"),
+    [
+        ("jobs-0 starts at offset 3: earlier records were deleted during the backup", "jobs-0 starts at offset 3"),
+        ("the backup lacks the AMQP definitions that ACLs hide from its user", "lacks the AMQP definitions"),
+        ("and 4 more warnings", "4 warnings of this backup were not recorded"),
+    ],
+)
+def test_only_the_warnings_of_release_0_13_mean_that_a_backup_is_incomplete(tmp_path, warning, loss):
+    write_as_release_0_13(tmp_path, 1, warning)
+    assert command("ls", tmp_path, "--max-age", "1h").exit_code == 1
+    write_as_release_0_13(tmp_path, 2, "topic 't' is not in the backup, because it is being restored")
+    write_backup(tmp_path, 3, warnings=(warning,))
+    incomplete, *others = blocking.verify_backups(tmp_path)
+    assert incomplete.problems == incomplete.facts.losses and loss in incomplete.problems[0]
+    assert [status.problems for status in others] == [(), ()]
+
+
 @pytest.mark.parametrize("name", ["ls", "verify"])
 def test_an_unreadable_location_is_not_reported_as_an_uncertain_request(tmp_path, name):
     (tmp_path / "file").touch()
