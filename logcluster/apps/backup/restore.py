@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import AsyncGenerator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -12,6 +12,7 @@ from typing import Final
 
 from logcluster.apps.backup.appending import PartitionAppender, Writer, restored_range
 from logcluster.apps.backup.archive import Archive
+from logcluster.apps.backup.expiry import RestoredAges, listed
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.letter_routes import check_letter_routes
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
@@ -21,20 +22,18 @@ from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt,
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import as_plain_topic, read_definitions, restore_definitions
 from logcluster.apps.backup.stores import Location, open_store
-from logcluster.apps.backup.targets import CALLS_MAX, Target, Targets
+from logcluster.apps.backup.targets import Target, Targets
 from logcluster.apps.backup.upkeep import Verifier
 from logcluster.apps.routing.entries import with_topics
 from logcluster.client.admin.config_values import config_text
 from logcluster.client.client import Client
 from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import Definitions
-from logcluster.record.header import read_header
 from logcluster.runtime.window import Window, for_each
 from logcluster.wire.gen.logcluster.v1.cloud_queues_pb2 import CloudQueueDefinition
 
 PARTITIONS_MAX: Final = 4
 REQUESTS_MAX: Final = 32
-NAMES_SHOWN_MAX: Final = 10
 REQUESTS_SIZE_BYTES_MAX: Final = 8 << 20
 _RIGHTS_HINT: Final = "`logcluster backup restore LOCATION --rights-only` restores only the users, ACLs and quotas"
 
@@ -132,7 +131,6 @@ class _Restore:
         self._until_ms = until_ms
         self._on_progress = on_progress
         self._size_bytes = 0
-        self._oldest_ms: dict[str, int] = {}
         self._warnings: list[str] = []
 
     async def run_rights(self) -> RestoreResult:
@@ -151,10 +149,10 @@ class _Restore:
         if names is None and facts.left_out_topics:
             self._warnings.append(
                 f"the backup lacks the topics that were being restored when it was taken: "
-                f"{_listed(facts.left_out_topics)}; restore them from another backup with `--topic NAME`"
+                f"{listed(facts.left_out_topics)}; restore them from another backup with `--topic NAME`"
             )
         if names is None and facts.excluded_patterns:
-            self._warnings.append(f"the backup excludes the topics that match {_listed(facts.excluded_patterns)}")
+            self._warnings.append(f"the backup excludes the topics that match {listed(facts.excluded_patterns)}")
         self._warnings += [f"the backup is incomplete: {loss}" for loss in facts.losses]
         if names is None and facts.selected_topics is not None:
             names = {name: name for name in facts.selected_topics}
@@ -181,15 +179,15 @@ class _Restore:
         if not targets.is_filled:
             await self._verify(targets, state)
             await targets.create()
-            await self._fill(targets, state)
-            counts |= await state.import_state()
+            ages = RestoredAges(self._client, config, self._warnings)
+            await self._fill(targets, state, ages)
+            counts |= await state.import_state(await ages.apply())
             if targets.topics:
                 counts |= await state.import_mqtt(targets.topics[-1].topic_id)
             # While the topics are closed: a repeated restore gets here again, and no dead letter lacks its route.
             counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
             adopting = [cloud_queues[target.name] for target in targets.topics if target.name in cloud_queues]
             counts |= await restore_cloud_queues(self._client._open(), adopting, self._warnings)
-            await self._note_retention()
         await targets.open()
         try:
             counts |= await state.import_rights()
@@ -280,7 +278,7 @@ class _Restore:
             await for_each(_partitions(targets), survey, count_max=PARTITIONS_MAX)
             sources = ()
         if shortened:
-            names = _listed([f"{name}-{index}" for name, index in sorted(shortened)])
+            names = listed([f"{name}-{index}" for name, index in sorted(shortened)])
             self._warnings.append(
                 f"records from before the time limit are missing from {names}: a partition ends before its first "
                 "batch that has a later record; to get them, restore up to a later time"
@@ -308,7 +306,7 @@ class _Restore:
         if ready:
             yield ready.pop()
 
-    async def _fill(self, targets: Targets, state: StateRestore) -> None:
+    async def _fill(self, targets: Targets, state: StateRestore, ages: RestoredAges) -> None:
         meter = Meter("restore", _size_bytes(targets), self._on_progress)
 
         async def fill(item: tuple[Target, int]) -> None:
@@ -325,7 +323,8 @@ class _Restore:
             async with aclosing(self._batches(target, index)) as batches:
                 async for chunk in batches:
                     data = cut.filter(chunk)
-                    self._count(target, data)
+                    self._size_bytes += len(data)
+                    ages.note(target, data)
                     await appender.append(data)
                     meter.add(len(chunk), len(data))
                     if cut.is_done:
@@ -337,43 +336,6 @@ class _Restore:
 
         async with Window(count_max=REQUESTS_MAX, size_bytes_max=REQUESTS_SIZE_BYTES_MAX) as requests:
             await for_each(_partitions(targets), fill, count_max=PARTITIONS_MAX)
-
-    def _count(self, target: Target, data: bytes) -> None:
-        self._size_bytes += len(data)
-        if data and (time_ms := read_header(data).max_timestamp_ms) > 0:
-            self._oldest_ms[target.name] = min(time_ms, self._oldest_ms.get(target.name, time_ms))
-
-    async def _note_retention(self) -> None:
-        now_ms = self._client._open().clock.now_ms()
-        expiring: list[str] = []
-        overdue: list[str] = []
-
-        async def look(name: str) -> None:
-            config = await self._client.admin.describe_config(name)
-            age_ms = now_ms - self._oldest_ms[name]
-            if 0 <= int(config["queue.message.ttl.ms"].value) < age_ms:
-                overdue.append(name)
-            if "delete" in config["cleanup.policy"].value and 0 <= int(config["retention.ms"].value) < age_ms:
-                expiring.append(name)
-
-        await for_each(self._oldest_ms, look, count_max=CALLS_MAX)
-        if expiring:
-            names = _listed(sorted(expiring))
-            self._warnings.append(
-                f"retention will soon delete records that are older than retention.ms: {names}; to keep them, run "
-                f"`logcluster topic alter {min(expiring)} -c retention.ms=-1` now"
-            )
-        if overdue:
-            self._warnings.append(
-                f"messages that are older than their queue's time to live or SQS retention period expire at once: "
-                f"{_listed(sorted(overdue))}; to read them, restore a plain copy with "
-                f"`--topic {min(overdue)}=NEW_NAME -c retention.ms=-1`"
-            )
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - NAMES_SHOWN_MAX
-    return ", ".join(names[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def _partitions(targets: Targets) -> Iterable[tuple[Target, int]]:

@@ -21,6 +21,7 @@ from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
+from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.model.errors import BackupRefused, InvalidConfig, TopicAlreadyExists, UnknownTopicOrPartition
 from logcluster.model.routing.entries import Definitions
 from logcluster.runtime.window import for_each
@@ -174,6 +175,7 @@ class Targets:
     async def _create(self, target: Target, *, validate_only: bool = False) -> TopicFacts:
         source = target.source
         replication_factor, config = fit_replication(source.replication_factor, source.config, self._broker_count)
+        config.pop(TTL_START_KEY, None)  # of an earlier restore, and unknown below feature level 4
         return await self._admin.create_topic(
             target.name,
             partitions=len(source.partitions),

@@ -24,17 +24,17 @@ class MessageExpiry:
         credit: returns how many records the workers are waiting for.
 
     Attributes:
-        applied_ttl_ms: the topic's time to live that the expiry times of the records in memory are based on.
+        applied_rule: the `rule` that the expiry times of the records in memory are based on.
     """
 
-    __slots__ = ("_clock", "_credit", "_group", "_replica", "applied_ttl_ms")
+    __slots__ = ("_clock", "_credit", "_group", "_replica", "applied_rule")
 
     def __init__(self, group: str, replica: Replica, clock: Clock, credit: Callable[[], int]) -> None:
         self._group = group
         self._replica = replica
         self._clock = clock
         self._credit = credit
-        self.applied_ttl_ms = self.ttl_ms
+        self.applied_rule = self.rule
 
     @property
     def is_topics_queue(self) -> bool:
@@ -42,19 +42,24 @@ class MessageExpiry:
         return self._replica.config.queue_group == self._group
 
     @property
-    def ttl_ms(self) -> int | None:
-        """The topic's time to live for this queue."""
-        return self._replica.config.queue_message_ttl_ms if self.is_topics_queue else None
+    def rule(self) -> tuple[int | None, int]:
+        """The topic's time to live for this queue, and the earliest time at which any time to live starts."""
+        config = self._replica.config
+        return (config.queue_message_ttl_ms, config.queue_message_ttl_start_ms) if self.is_topics_queue else (None, 0)
 
     def times(self, cut: CutBatch) -> Sequence[tuple[int, int]]:
         """The offset and expiry time of each record of a batch that expires."""
-        ttl_ms = self.ttl_ms
-        if ttl_ms is None:
+        ttl_ms, start_ms = self.rule
+        if ttl_ms is None and not (start_ms and cut.expiries):
             return cut.expiries
         own = dict(cut.expiries)
         times = []
         for offset, timestamp_ms in zip(cut.offsets, timestamps_of(cut), strict=True):
-            time_ms = min(timestamp_ms + ttl_ms if timestamp_ms >= 0 else EXPIRY_MS_MAX, own.get(offset, EXPIRY_MS_MAX))
+            time_ms = own.get(offset, EXPIRY_MS_MAX)
+            if ttl_ms is not None and timestamp_ms >= 0:
+                time_ms = min(time_ms, timestamp_ms + ttl_ms)
+            if 0 <= timestamp_ms < start_ms:
+                time_ms += start_ms - timestamp_ms
             if time_ms < EXPIRY_MS_MAX:
                 times.append((offset, max(1, time_ms)))
         return times

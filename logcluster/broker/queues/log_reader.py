@@ -141,7 +141,7 @@ class LogReader:
             self.window.clear()  # it can stay loaded for days, and must not displace the records of busy queues
         elif self.window.size_bytes:
             self.window.follow(self.window.generation, min(core.unfinished(0, 1), default=core.read_offset))
-        if self._expiry.applied_ttl_ms != self._expiry.ttl_ms and not self._is_retiming:
+        if self._expiry.applied_rule != self._expiry.rule and not self._is_retiming:
             self._is_retiming = True
             core.rescan()
             self.require_scan()
@@ -149,12 +149,12 @@ class LogReader:
 
     async def _retime(self, core: QueuePartitionState) -> None:
         """Read the unfinished records again for their timestamps, which are not kept in memory."""
-        ttl_ms, from_offset, end_offset = self._expiry.ttl_ms, 0, self._replica.last_stable_offset
+        rule, from_offset, end_offset = self._expiry.rule, 0, self._replica.last_stable_offset
         try:
             while not self._is_over:
                 offsets = core.unfinished(from_offset, COMPACTED_AT_ONCE_COUNT_MAX)
                 if not offsets or offsets[0] >= end_offset:
-                    self._expiry.applied_ttl_ms = ttl_ms
+                    self._expiry.applied_rule = rule
                     return
                 portions: list[Portion] = []
                 left = await self._read_again(offsets, portions, [])

@@ -68,6 +68,7 @@ def _queue_group(text: str) -> str:
 
 
 QUEUE_GROUP_KEY: Final = "queue.group"
+TTL_START_KEY: Final = "queue.message.ttl.start.ms"
 STANDBY_SOURCE_KEY: Final = "standby.source"
 REMOTE_STORAGE_KEY: Final = "remote.storage.enable"
 _AS_TOTAL_RETENTION: Final = -2
@@ -252,6 +253,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             feature_level=3,
         ),
         ConfigKey(
+            name=TTL_START_KEY,
+            default="0",
+            parse=integer(0, INT64_MAX),
+            description="In the queue.group queue, the time to live of a record with an earlier timestamp starts at "
+            "this time, in milliseconds since 1970. A restore sets it.",
+            feature_level=4,
+        ),
+        ConfigKey(
             name="queue.overflow",
             default="drop-head",
             parse=choice("drop-head", "reject-publish", "reject-publish-dlx"),
@@ -357,6 +366,7 @@ class TopicConfig:
     queue_group: str
     queue_length_max: int | None
     queue_message_ttl_ms: int | None
+    queue_message_ttl_start_ms: int
     queue_overflow: Literal["drop-head", "reject-publish", "reject-publish-dlx"]
     remote_log_copy_disable: bool
     remote_storage_enable: bool

@@ -96,6 +96,15 @@ def runs_below(data: bytes, end_offset: int) -> bytes:
     )
 
 
+def runs_expiring_later(data: bytes, gain_ms: int) -> bytes:
+    """Return encoded runs whose records, if they expire, do so this much later."""
+    runs = []
+    for run in _split(data):
+        *fields, expires_at_ms, priority = _SHARED.unpack_from(run, _RANGE.size)
+        runs.append(run[: _RANGE.size] + _SHARED.pack(*fields, expires_at_ms and expires_at_ms + gain_ms, priority))
+    return b"".join(runs)
+
+
 def with_leases(progress: QueueProgress, records: Sequence[QueueRecordState]) -> list[QueueRecordState]:
     """Return the tracked records, followed by those that exist only in the progress's runs."""
     found = {record.offset: record for record in records}

@@ -11,7 +11,7 @@ from logcluster.apps.backup.state import importer
 from logcluster.apps.backup.targets import Targets
 from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.messages import Publication
+from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.requests import Will
 from logcluster.core.mqtt.sessions import Sessions
 from logcluster.model.errors import BackupRefused, InvalidRequest
@@ -97,6 +97,27 @@ def test_mqtt_sessions_continue_after_a_restore_with_another_partition_setting(b
         assert b"will" not in [record.value for record in await cluster.logged()]
 
     play(target, seed=2, partitions=2)
+
+
+def test_sessions_do_not_expire_in_a_backup_and_expired_messages_are_reported(tmp_path):
+    async def source(cluster, client):
+        sleeper, publisher = await cluster.connect("sleeper", expiry_s=3), await cluster.connect("clean", expiry_s=0)
+        await sleeper.subscribe("t")
+        await sleeper.close()
+        await publisher.publish("t", b"brief", retain=True, properties=Properties(expiry_s=2))
+        await publisher.publish("t", b"lasting")
+        await cluster.world.sleep_ms(300)
+        await create_backup(client, folder(tmp_path))
+
+    async def target(cluster, client):
+        await cluster.world.sleep_ms(6_000)
+        (warning,) = (await restore_backup(client, folder(tmp_path))).warnings
+        assert warning.startswith("2 queued or retained MQTT messages have passed their expiry interval")
+        await cluster.world.sleep_ms(1_500)
+        assert await (await cluster.connect("sleeper")).wait_for(1) == [b"lasting"]
+
+    play(source)
+    play(target, seed=2)
 
 
 @pytest.mark.long

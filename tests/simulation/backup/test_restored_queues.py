@@ -1,14 +1,17 @@
-"""A restore says so when it would cost a queue its messages."""
+"""A restore keeps the messages of a queue, or says that it cannot."""
 
 import pytest
 from support.sim.backup_scene import MemoryStore
 from support.sim.backups import play, send, values_of
+from support.sim.cloud_queues import CloudCluster
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.model.errors import BackupRefused
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
 
 TTL_MS = 3_000
+LATER_MS = 65_000
 
 
 async def declare_route(routing):
@@ -46,8 +49,8 @@ def test_a_queue_is_not_restored_without_the_route_of_its_overdue_messages(store
             await declare_route(client.admin.routing)
         topics = ["amqp.retry"] if remedy == "declare" else ["amqp.retry", "amqp.dead"]
         (warning,) = (await restore_backup(client, stores[0], topics=topics)).warnings
-        assert "time to live" in warning and "`--topic amqp.retry=NEW_NAME" in warning
-        await world.sleep_ms(3_000)
+        assert "starts again: amqp.retry;" in warning
+        await world.sleep_ms(TTL_MS + 3_000)
         assert len(await values_of(client, "amqp.dead")) == 1
 
     play(target)
@@ -63,3 +66,57 @@ def test_a_route_that_the_backup_lacks_is_a_warning_and_a_renamed_copy_does_not_
         assert await values_of(client, "saved") == [b"job"]
 
     play(target)
+
+
+@pytest.fixture(scope="module")
+def old_backup():
+    """Each queue has two messages. Except in `fresh`, they expire within a minute, and one has been delivered."""
+    store = MemoryStore()
+
+    async def source(cluster):
+        async with cluster.world.connect(cluster.world.driver) as client:
+            await cluster.create("leased", retention_s=60)
+            await cluster.send("leased", range(2))
+            await cluster.receive("leased", count_max=1, hidden_s=5)
+            await cluster.create("fresh")
+            await cluster.send("fresh", range(2))
+            await client.admin.routing.declare_queue(NamedQueue(name="own"))
+            await send(client, "amqp.own", [b"0", b"1"], ttl_ms=TTL_MS)
+            async with client.queue("amqp.own", group="amqp.own", prefetch=1) as queue:
+                await queue.nack(await queue.read(1), delay_ms=1_000)
+            await create_backup(client, store)
+
+    CloudCluster(brokers=1).run(source)
+    return store
+
+
+def test_the_time_to_live_of_every_unfinished_message_starts_again(old_backup):
+    async def script(cluster, client):
+        (warning,) = (await restore_backup(client, old_backup)).warnings
+        assert "starts again: amqp.own, sqs.leased;" in warning
+        assert (await client.admin.describe_config("sqs.fresh"))[TTL_START_KEY].is_default
+        await cluster.world.sleep_ms(1_500)
+        assert sorted(await cluster.drain("leased")) == [0, 1]
+        own = cluster.catalog(0).view.queue("/", "own")
+        assert (await cluster.count(0, own)).ready_count == 2
+        await cluster.world.sleep_ms(2 * TTL_MS)
+        assert (await cluster.count(0, own)).ready_count == 0
+
+    async def target(cluster):
+        await cluster.world.sleep_ms(LATER_MS)
+        async with cluster.world.connect(cluster.world.driver) as client:
+            await script(cluster, client)
+
+    CloudCluster(brokers=1).run(target)
+
+
+@pytest.mark.parametrize(("config", "level"), [({TTL_START_KEY: 0}, 4), ({}, 3)], ids=["on-request", "level-3"])
+def test_a_restore_names_the_queues_whose_messages_it_lets_expire(old_backup, config, level):
+    async def target(world, client):
+        await world.sleep_ms(2 * TTL_MS)
+        (warning,) = (await restore_backup(client, old_backup, config=config)).warnings
+        assert "expire at once: amqp.own;" in warning
+        async with client.queue("amqp.own", group="amqp.own") as queue:
+            assert not await queue.read(2, timeout_ms=1_500)
+
+    play(target, feature_level_max=level)

@@ -17,7 +17,9 @@ from logcluster.apps.backup.state.translation import RestoredPartition
 from logcluster.client.admin.mqtt import MqttAdmin
 from logcluster.client.context import Context
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.messages import is_expired
 from logcluster.core.mqtt.records import (
+    ChunkRecord,
     Cursor,
     CursorsRecord,
     InboxRecord,
@@ -83,7 +85,7 @@ class ShardTranslation:
     Args:
         topic_ids: those of the source cluster, by name.
         partitions: the restored partitions, by their identity in the source cluster.
-        wall_ms: the time from which the sessions that were connected count as disconnected.
+        wall_ms: the time from which all sessions count as disconnected. Their clients could not connect to a backup.
     """
 
     def __init__(
@@ -97,11 +99,10 @@ class ShardTranslation:
     def translate(self, key: bytes, record: Any) -> Any:
         """Return None for a record that is not restored."""
         match record:
-            case SessionRecord() if record.owner is not None:
-                self._connected.add(records.number_of(key))
-                return record._replace(owner=None, will=None, changed_at_ms=self._wall_ms)
             case SessionRecord():
-                return record._replace(will=None)
+                if record.owner is not None:
+                    self._connected.add(records.number_of(key))
+                return record._replace(owner=None, will=None, changed_at_ms=self._wall_ms)
             case InboxRecord() if records.number_of(key) in self._connected:
                 return record._replace(repeat_end=record.tail)
             case CursorsRecord():
@@ -140,6 +141,12 @@ class ShardTranslation:
         return record._replace(topic_id=restored.partition.topic_id, offset=min(record.offset, restored.end_offset - 1))
 
 
+def _entries(record: object) -> Sequence[bytes]:
+    if isinstance(record, RetainedRecord):
+        return [b"\0" + record.body]  # an entry is a byte of flags, and the body
+    return record.entries if isinstance(record, ChunkRecord) else ()
+
+
 class MqttRestore:
     """The MQTT state of one restore. Use `in_flight`, `check` and `run`, in this order.
 
@@ -154,6 +161,8 @@ class MqttRestore:
         self.names = names
         self._context, self._read_section, self._topic_ids = context, read_section, topic_ids
         self._shard_count = 0
+        self.expired_count = 0
+        """The restored messages whose own expiry interval has passed."""
 
     async def in_flight(self) -> AsyncIterator[tuple[TopicIdPartition, Sequenced]]:
         """Yield the batches of QoS 2 messages and wills that may have been in the log at the cut."""
@@ -212,6 +221,7 @@ class MqttRestore:
                     translation = ShardTranslation(self._topic_ids, partitions, wall_ms)
                 elif (record := translation.translate(key, decode_record(key, value))) is not None:
                     counts[_COUNTED[name]] += key[:1] in (records.SESSION, records.RETAINED)
+                    self.expired_count += sum(is_expired(entry, wall_ms) for entry in _entries(record))
                     await importer.add(shard, [(key, encode_record(record))], header=header)
             await importer.flush()
             for mark in marks:

@@ -184,12 +184,15 @@ class StateRestore:
         )
         return restore
 
-    async def import_state(self) -> dict[str, int]:
+    async def import_state(self, expiry_gains_ms: Mapping[str, int] | None = None) -> dict[str, int]:
         """Import settings, offsets, queues, schedules and prepared transactions, and return their counts.
 
         The topics must still have their `restore.id`. It may be repeated.
+
+        Args:
+            expiry_gains_ms: see `Translation`.
         """
-        translation = Translation(self._outcomes, await self._restored_partitions())
+        translation = Translation(self._outcomes, await self._restored_partitions(), expiry_gains_ms)
         return {
             **await self._settings.run(),
             "offsets": await self._import_offsets(translation),
@@ -202,7 +205,13 @@ class StateRestore:
         """Import MQTT sessions and retained messages, which are served once the given topic has been opened."""
         if not self._mqtt.names:
             return {}
-        return await self._mqtt.run(await self._restored_partitions(), last_topic_id, self._standby_source)
+        counts = await self._mqtt.run(await self._restored_partitions(), last_topic_id, self._standby_source)
+        if self._mqtt.expired_count:
+            self.warnings.append(
+                f"{self._mqtt.expired_count} queued or retained MQTT messages have passed their expiry interval, and "
+                "are not delivered; `logcluster consume` can read their records, unless retention has deleted them"
+            )
+        return counts
 
     async def import_rights(self) -> dict[str, int]:
         """Import users, ACLs, quotas and blocked certificates. The client may have no permissions afterwards."""

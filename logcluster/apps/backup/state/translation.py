@@ -24,7 +24,7 @@ from logcluster.core.coordinators.schedules.records import (
     time_of,
     timeline_name,
 )
-from logcluster.core.queues.lease_runs import runs_below
+from logcluster.core.queues.lease_runs import runs_below, runs_expiring_later
 from logcluster.model.finished_offsets import FinishedOffsets
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey, QueueProgress
@@ -62,9 +62,16 @@ class Translation:
 
     Args:
         partitions: the restored partitions, by their identity in the source cluster.
+        expiry_gains_ms: by topic, how much is added to the expiry times in histories and leases.
     """
 
-    def __init__(self, outcomes: Outcomes, partitions: Mapping[TopicIdPartition, RestoredPartition]) -> None:
+    def __init__(
+        self,
+        outcomes: Outcomes,
+        partitions: Mapping[TopicIdPartition, RestoredPartition],
+        expiry_gains_ms: Mapping[str, int] | None = None,
+    ) -> None:
+        self._expiry_gains_ms = expiry_gains_ms or {}
         self._outcomes = outcomes
         self._partitions = partitions
         self._topic_names = {one.partition.topic_id: one.topic for one in partitions.values()}
@@ -102,6 +109,7 @@ class Translation:
         if restored is None or record.value is None:
             return None
         name = name_of(QueuePartitionKey(group, *restored.partition))
+        gain_ms = self._expiry_gains_ms.get(restored.topic, 0)
         if isinstance(record, StateRecord):
             progress = record.value.progress
             if progress is None:
@@ -109,6 +117,7 @@ class Translation:
             batch = progress.dead_letters
             self._entity = record.queue
             self._sent = frozenset(batch.offsets) if batch is not None and self._has_arrived(record) else ()
+            progress = replace(progress, leases=runs_expiring_later(progress.leases, gain_ms))
             return StateRecord(name, StateValue(0, 0, False, 0, _clamped(progress, restored.end_offset)))
         history = record.value
         if record.queue != self._entity or record.offset in self._sent or record.offset >= restored.end_offset:
@@ -117,6 +126,8 @@ class Translation:
             if self._outcomes.is_committed(transaction.producer_id, transaction.producer_epoch):
                 return None
             history = replace(history, transaction=None, returned_count=history.returned_count + 1)
+        if history.expires_at_ms:
+            history = replace(history, expires_at_ms=history.expires_at_ms + gain_ms)
         return HistoryRecord(name, record.offset, history)
 
     def schedule(self, record: FlightRecord | ScheduledRecord) -> ScheduledRecord | None:

@@ -126,6 +126,7 @@ def _rules(config: TopicConfig) -> tuple[object, ...]:
         config.queue_bytes_max,
         config.queue_overflow,
         config.queue_message_ttl_ms,
+        config.queue_message_ttl_start_ms,
         config.restore_id,
         bool(config.standby_source),
     )
