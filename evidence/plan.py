@@ -192,7 +192,7 @@ def _combinations(rng: random.Random) -> Iterator[Sequence[str]]:
 
 def _seeds_of_workload(group: str, workload: str, seeds: range) -> Iterator[Part]:
     flags = {"default": "", "mixed": MIXED}.get(workload, f"--{workload}")
-    size = 20 if workload in ("standby", "mixed", "tiering") else 40
+    size = 20 if workload in ("standby", "mixed", "tiering", "backup") else 40
     for number, start in enumerate(range(0, len(seeds), size), 1):
         yield _seeds(f"{group}/{workload}-{number}", flags, seeds[start : start + size], minutes=6)
 

@@ -25,6 +25,11 @@ from logcluster.model import probes
 from logcluster.runtime.clock import perf_counter_ns
 from logcluster.sim import ablations
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
+from logcluster.sim.backup.amqp import AmqpMessages
+from logcluster.sim.backup.mqtt import MqttMessages
+from logcluster.sim.backup.records import TopicRecords
+from logcluster.sim.backup.sqs import SqsMessages
+from logcluster.sim.backup.workload import BackupWorkload
 from logcluster.sim.event_loop import SimulationDeadlock, SimulationError, SimulationTimeUp
 from logcluster.sim.faults import old_copies
 from logcluster.sim.faults.allowed_damage import AllowedDamage
@@ -110,10 +115,12 @@ Part = Literal[
     "tiering",
     "standby",
     "old_copies",
+    "backup",
 ]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
 """Of the workload, which some seeds have. The parts after Kafka occur only on request."""
 MOVES_BROKERS_MIN: Final = 4
+GATEWAYS: Final[tuple[Part, ...]] = ("routing", "mqtt", "sqs")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,6 +143,7 @@ class RunOptions:
         standby: run two clusters, one of which follows the other. Such a run has its own workload and phases.
         tiering: topics are tiered, and the object store has faults of its own.
         old_copies: nodes return with old copies of their disks, in addition to the faults that the seed draws.
+        backup: take a backup during the faults, and restore it. It implies `routing`, `mqtt` and `sqs`.
     """
 
     seed: int
@@ -156,6 +164,7 @@ class RunOptions:
     standby: bool = False
     tiering: bool = False
     old_copies: bool = False
+    backup: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,6 +217,7 @@ class _Parts:
     mqtt: MqttWorkload | None
     sqs: SqsWorkload | None
     tiering: TieringWorkload | None = None
+    backup: BackupWorkload | None = None
     findings: list[Finding] = field(default_factory=list)
 
 
@@ -256,6 +266,9 @@ def _run_cluster(options: RunOptions) -> RunResult:
     world.observers.append(invariants)
     if _needs(options, "tiering"):
         parts.tiering = TieringWorkload(world, workload, invariants.context, plan)
+    if _needs(options, "backup"):
+        parts.backup = _backup_beside(parts)
+        names += parts.backup.clients()
     world.on_unexpected = _note_unexpected(parts)
     world.on_disk_lost = Operator(world).disk_lost
     world.on_old_copy = invariants.excuse_weak_topics
@@ -266,7 +279,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
             stack.enter_context(ablations.apply(options.ablation))
         if mqtt is not None:
             stack.enter_context(lowered(mqtt.limits))
-        for part in (sqs, parts.tiering):
+        for part in (sqs, parts.tiering, parts.backup):
             if part is not None:
                 stack.enter_context(part.lowered())
         stack.enter_context(invariants.counting())
@@ -283,12 +296,19 @@ def _run_cluster(options: RunOptions) -> RunResult:
         probes=hits,
         plan=plan,
         derived=_derived(world_options, f"workload {workload_options.to_dict()}")
-        + tuple(line for part in (mqtt, sqs, parts.tiering) if part is not None for line in part.derived),
+        + tuple(line for part in (mqtt, sqs, parts.tiering, parts.backup) if part is not None for line in part.derived),
         timeline=tuple(world.timeline.entries),
         statistics={**workload.statistics, **injector.statistics()},
         history=tuple(recorder.events),
         log=tuple(log.lines),
     )
+
+
+def _backup_beside(parts: _Parts) -> BackupWorkload:
+    assert parts.routing is not None and parts.mqtt is not None and parts.sqs is not None
+    world, ledger = parts.world, parts.workload.ledger
+    gateways = AmqpMessages(parts.routing._book), MqttMessages(parts.mqtt._book), SqsMessages(parts.sqs._shared)
+    return BackupWorkload(world, ledger, parts.plan, [TopicRecords(world, ledger), *gateways])
 
 
 def _run_standby(options: RunOptions) -> RunResult:
@@ -321,12 +341,12 @@ def _run_standby(options: RunOptions) -> RunResult:
 def _needs(options: RunOptions, part: Part) -> bool:
     """Whether this part of the workload is wanted in any case."""
     profile = None if options.ablation is None else ablations.ABLATIONS[options.ablation].profile
-    is_asked: bool = getattr(options, part)
+    is_asked: bool = getattr(options, part) or (part in GATEWAYS and _needs(options, "backup"))
     return is_asked or (profile is not None and getattr(PROFILES[profile], part))
 
 
 def _has_gateway(options: RunOptions) -> bool:
-    return _needs(options, "routing") or _needs(options, "mqtt") or _needs(options, "sqs")
+    return any(_needs(options, part) for part in GATEWAYS)
 
 
 def _draw_world(options: RunOptions) -> WorldOptions:
@@ -424,6 +444,8 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     await workload.start()
     if parts.tiering is not None:
         parts.tiering.start()
+    if parts.backup is not None:
+        parts.backup.start()
     await parts.injector.run()
     excused = workload.excuse(**_hardships(parts))  # of topics that promise less, nothing is demanded in either mode
     if mode == "beyond":
@@ -434,6 +456,8 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
             outsider.calm()
     findings += await workload.outlast_crowd(LIVENESS_TIMEOUT_MS)
     await workload.lift_quotas(LIVENESS_TIMEOUT_MS)
+    if parts.backup is not None:
+        await parts.backup.complete()
     findings += await workload.finish_moves(
         lambda: unfinished_moves(world, parts.invariants, frozenset(excused)), LIVENESS_TIMEOUT_MS
     )
@@ -453,6 +477,8 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     findings += await wait_for_retention(world)
     if parts.tiering is not None:
         await parts.tiering.store.finish()
+    if parts.backup is not None:
+        await parts.backup.finish()
 
 
 def unfinished_moves(world: World, invariants: Invariants, excused: frozenset[str]) -> list[str]:

@@ -97,6 +97,9 @@ RoutingOption = Annotated[
 MqttOption = Annotated[bool | None, typer.Option("--mqtt", help="Include MQTT devices that publish and subscribe.")]
 TieringOption = Annotated[bool | None, typer.Option("--tiering", help="Use tiered topics and a failing object store.")]
 SqsOption = Annotated[bool | None, typer.Option("--sqs", help="Include SQS clients of standard and FIFO queues.")]
+BackupOption = Annotated[
+    bool | None, typer.Option("--backup", help="Take a backup beside --routing, --mqtt and --sqs, and restore it.")
+]
 StandbyOption = Annotated[
     bool | None, typer.Option("--standby", help="Run a second cluster as a standby, promote it, and switch back.")
 ]
@@ -188,6 +191,7 @@ def run(  # noqa: PLR0913  (one per option)
     sqs: SqsOption = None,
     tiering: TieringOption = None,
     standby: StandbyOption = None,
+    backup: BackupOption = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
@@ -217,6 +221,7 @@ def run(  # noqa: PLR0913  (one per option)
         sqs=sqs,
         tiering=tiering,
         standby=standby,
+        backup=backup,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
         raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")
@@ -243,7 +248,8 @@ def run(  # noqa: PLR0913  (one per option)
 def _options(**given: object) -> dict[str, Any]:
     """Options of a run that were given; the others keep the defaults of `RunOptions`."""
     if given.get("standby"):
-        others = [f"--{name}" for name in ("moves", "racks", "routing", "mqtt", "sqs", "tiering") if given.get(name)]
+        names = ("moves", "racks", "routing", "mqtt", "sqs", "tiering", "backup")
+        others = [f"--{name}" for name in names if given.get(name)]
         others += ["--old-copies"] if given.get("old_copies") else []
         if others or given.get("mode") == "beyond":
             conflict = others[0] if others else "--mode beyond"

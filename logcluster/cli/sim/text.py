@@ -36,6 +36,7 @@ OPTION_NAMES: Final = {
     "sqs": "--sqs",
     "tiering": "--tiering",
     "standby": "--standby",
+    "backup": "--backup",
 }
 
 

@@ -35,6 +35,7 @@ from logcluster.sim.ablations import (
     queues,
     quorum,
     reads,
+    restores,
     routing,
     schedules,
     sqs,
@@ -76,6 +77,7 @@ _AREAS: Final = (
     sqs,
     tiering,
     standby,
+    restores,
 )
 
 _ALL: Final[dict[str, Ablation]] = {ablation.name: ablation for area in _AREAS for ablation in area.ABLATIONS}

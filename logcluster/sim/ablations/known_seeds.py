@@ -114,4 +114,8 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "standby-last-cut": KnownSeed(2, duration_ms=3_000, brokers=1),
     "standby-state-imported": KnownSeed(2, duration_ms=3_000, brokers=1),
     "standby-state-cleared": KnownSeed(2, duration_ms=3_000, brokers=1),
+    "restore-queue-histories": KnownSeed(1, duration_ms=3_000),
+    "restore-queue-leases": KnownSeed(1, duration_ms=3_000),
+    "restore-redelivers": KnownSeed(2, duration_ms=3_000),
+    "restore-mqtt-unacknowledged": KnownSeed(1, duration_ms=3_000),
 }

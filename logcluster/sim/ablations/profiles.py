@@ -51,6 +51,7 @@ class Profile:
         transactions, schedules, queues, kafka, moves, racks, routing, mqtt, sqs, tiering: always include this workload.
         standby: run a second cluster as a standby.
         old_copies: add old copies of disks to the plan.
+        backup: take a backup beside the routing, MQTT and SQS workloads, and restore it.
     """
 
     ingredients: Sequence[Ingredient]
@@ -68,6 +69,7 @@ class Profile:
     standby: bool = False
     tiering: bool = False
     old_copies: bool = False
+    backup: bool = False
 
     @property
     def faults(self) -> frozenset[str]:
@@ -427,6 +429,15 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             ],
             faults_per_s=(0.1, 0.4),
             standby=True,
+        ),
+        "backup": Profile(
+            [
+                Ingredient(_K.CRASH, 2, ("random", "leader"), (20, 800)),
+                Ingredient(_K.DELAY, 2, ("random", "all"), (300, 3_000)),
+                Ingredient(_K.CLIENTS_CUT, 1, ("random",), (100, 1_000)),
+            ],
+            faults_per_s=(0.2, 0.6),
+            backup=True,
         ),
         "connections": Profile(
             [

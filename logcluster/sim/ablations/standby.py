@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.apps.backup import create
-from logcluster.apps.standby import promoting
+from logcluster.apps.standby import promoting, way_back
+from logcluster.apps.standby.cluster_source import ClusterSource
 from logcluster.apps.standby.copier import Copier
 from logcluster.apps.standby.stream import Stream
 from logcluster.apps.standby.topics import TopicMirror
 from logcluster.apps.standby.tracks import Track
+from logcluster.broker.relay.consuming.lifetimes import Lifetimes
 from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests import restore
@@ -148,6 +150,30 @@ ABLATIONS: Final = (
         "a standby skips deleted records only below the log start offset of the cut that it is copying",
         "standby-work-skipped",
         Edit(Track.take, "fetched.start_offset > max(self.end_offset, self.cut_start_offset)", "False"),
+    ),
+    _of_scenario(
+        "standby-way-back-ids",
+        "a demoted primary takes the IDs of its topics' copies from the journal of the promotion",
+        "standby-false-divergence",
+        Edit(way_back.first_links, "if own else", "if False else"),
+    ),
+    _of_scenario(
+        "standby-empty-log-diverges",
+        "without recorded IDs, a demoted primary does not continue a log that has no batch to compare",
+        "standby-record-lost",
+        Edit(way_back.first_links, "0 < end == start", "False"),
+    ),
+    _of_scenario(
+        "standby-ids-of-planned-switch",
+        "only a planned promotion proves that the old primary has nothing that its successor lacked",
+        "standby-record-lost",
+        Edit(ClusterSource.switched_from, " and head.is_planned", ""),
+    ),
+    _of_scenario(
+        "standby-queue-grace",
+        "a queue that looks unused is kept while it is read-only, and for the grace period after a promotion",
+        "routing-deleted-in-use",
+        Edit(Lifetimes._is_closed, " or standby_source_of(topic)", ""),
     ),
     _of_scenario(
         "backup-holds-records",

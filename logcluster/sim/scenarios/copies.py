@@ -168,7 +168,8 @@ async def _catch_up(stage: Stage, *, delete: Callable[[_Shop], Awaitable[None]],
         await shop.judge(copy, promotion.cut_time_ms or 0, "standby-work-skipped")
 
 
-def _scenario(name: str, title: str, ablation: str, play: Script) -> Scenario:
+def scenario_of(name: str, title: str, ablation: str, play: Script) -> Scenario:
+    """Return a scenario on one broker, for an ablation of the catalogue."""
     return Scenario(
         name=name,
         title=title,
@@ -182,31 +183,31 @@ def _scenario(name: str, title: str, ablation: str, play: Script) -> Scenario:
 
 
 SCENARIOS: Final = (
-    _scenario(
+    scenario_of(
         "jobs-finish-during-a-backup",
         "The jobs of every cut are finished and deleted before a slow backup has copied them",
         "backup-holds-records",
         _jobs_finish_during_a_backup,
     ),
-    _scenario(
+    scenario_of(
         "queue-goes-during-a-backup",
         "A queue is emptied and deleted after the cut, so the backup has neither its jobs nor their results",
         "backup-takes-new-cut",
         _queue_goes_during_a_backup,
     ),
-    _scenario(
+    scenario_of(
         "standby-deletes-jobs-early",
         "A standby that is catching up deletes jobs before it has their results",
         "standby-start-waits",
         partial(_catch_up, delete=_Shop.finish_and_delete_jobs),
     ),
-    _scenario(
+    scenario_of(
         "standby-deletes-a-queue-early",
         "A standby that is catching up deletes a queue before it has the results of its jobs",
         "standby-topic-deletion-waits",
         partial(_catch_up, delete=_Shop.finish_and_delete_queue),
     ),
-    _scenario(
+    scenario_of(
         "standby-seals-a-gap",
         "A standby seals a cut whose waiting jobs were deleted before it copied them",
         "standby-gap-needs-cut",

@@ -112,7 +112,7 @@ class MqttWorkload:
 
         async def read() -> list[int]:
             async with self._world.connect(process, options=CLIENT_OPTIONS) as client:
-                return [number for topic in LOG_TOPICS for number in await _read_topic(client, topic)]
+                return [number for topic in LOG_TOPICS for number in await read_topic(client, topic)]
 
         while True:
             await self._world.sleep_ms(pause_ms)
@@ -133,7 +133,7 @@ class MqttWorkload:
         return frozenset(log)
 
 
-async def _read_topic(client: Client, topic: str) -> list[int]:
+async def read_topic(client: Client, topic: str) -> list[int]:
     """Return the number of the message in each record."""
     ends = await client.admin.list_offsets(topic, "latest")
     partitions = [(topic, index) for index in range(len(ends))]

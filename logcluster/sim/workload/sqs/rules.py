@@ -71,7 +71,7 @@ class Judge:
         return at_ms < until_ms and at_ms < until_ms - self._slack_ms(delivery.call.start_ms, at_ms)
 
     def _is_in_flight(self, delivery: Delivery, at_ms: float) -> bool:
-        return not _may_be_removed(delivery.message, at_ms) and self._is_hidden(delivery, at_ms)
+        return not may_be_removed(delivery.message, at_ms) and self._is_hidden(delivery, at_ms)
 
     def _delay(self, message: Message) -> Violations:
         def visible_ms(call: Call) -> float:
@@ -157,7 +157,8 @@ def _copies(deliveries: Iterable[Delivery]) -> Iterable[list[Delivery]]:
     return copies.values()
 
 
-def _may_be_removed(message: Message, at_ms: float) -> bool:
+def may_be_removed(message: Message, at_ms: float) -> bool:
+    """Whether a delete or a purge of the message had begun."""
     deletes = [call for one in message.deliveries for call in one.deletes]
     return any(call.start_ms < at_ms for call in (*deletes, *_purges_after(message)))
 
@@ -196,7 +197,7 @@ def _order(group: Sequence[Message]) -> Violations:
         if any(one.queue is not earlier.queue for one in earlier.deliveries):
             continue  # nobody knows when it became a dead letter
         for delivery in later.deliveries:
-            if delivery.queue is not later.queue or _may_be_removed(earlier, delivery.call.end_ms):
+            if delivery.queue is not later.queue or may_be_removed(earlier, delivery.call.end_ms):
                 continue
             if all(one.message is not earlier for one in delivery.batch[: delivery.batch.index(delivery)]):
                 yield "sqs-order", f"{delivery} overtakes {earlier}"

@@ -14,6 +14,7 @@ from logcluster.sim import ablations
 from logcluster.sim.ablations import ABLATIONS, DORMANT, Ablation
 from logcluster.sim.ablations.editing import Patch
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
+from logcluster.sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
 from logcluster.sim.faults.plan import Plan
 from logcluster.sim.invariants.catalogue import INVARIANTS
 from logcluster.sim.standby.book import ANOMALIES as STANDBY_ANOMALIES
@@ -66,7 +67,7 @@ def test_description_is_whole(ablation: Ablation) -> None:
 @pytest.mark.parametrize("ablation", CASES)
 def test_what_is_expected_can_be_found(ablation: Ablation) -> None:
     beside_the_history = {*GROUP_ANOMALIES, *SCHEDULE_ANOMALIES, *JOB_ANOMALIES, *KAFKA_ANOMALIES, *STANDBY_ANOMALIES}
-    of_gateways = {*ROUTING_ANOMALIES, *MQTT_ANOMALIES, *SQS_ANOMALIES}
+    of_gateways = {*ROUTING_ANOMALIES, *MQTT_ANOMALIES, *SQS_ANOMALIES, *BACKUP_ANOMALIES}
     assert ablation.expected <= {*INVARIANTS, *checker.rules(), *LIVENESS, *beside_the_history, *of_gateways}
 
 
