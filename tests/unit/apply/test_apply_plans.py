@@ -175,6 +175,12 @@ def test_the_topics_and_the_setting_of_a_standby_are_never_pruned() -> None:
     assert plan("topics: {declared: {}}", state, prune=True).changes == []
 
 
+def test_the_time_at_which_a_restore_restarted_expiry_is_never_pruned() -> None:
+    state = State(NODE, topics=topics("jobs"), topic_configs={"jobs": {"queue.message.ttl.start.ms": "5"}})
+
+    assert plan("topics: {jobs: {}}", state, prune=True).changes == []
+
+
 def test_topics_that_are_never_pruned() -> None:
     state = State(
         NODE,

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from logcluster.sim import ablations
+from logcluster.sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
 from logcluster.sim.invariants import INVARIANTS
 from logcluster.sim.scenarios import OFF_SCRIPT, SCENARIOS, Scenario
 from logcluster.sim.scenarios.power import Loss
@@ -222,5 +223,5 @@ def test_every_expected_name_can_be_found() -> None:
     for name, scenario in SCENARIOS.items():
         assert scenario.expected, name
         own = {found for found in scenario.expected if found.startswith("script-")}
-        of_workloads = {*GROUP_ANOMALIES, *ROUTING_ANOMALIES, *COPY_ANOMALIES}
+        of_workloads = {*GROUP_ANOMALIES, *ROUTING_ANOMALIES, *COPY_ANOMALIES, *BACKUP_ANOMALIES}
         assert scenario.expected - own <= {*INVARIANTS, *rules(), *of_workloads, *of_stage}, name
