@@ -389,8 +389,7 @@ def close_task(task: asyncio.Task[Any]) -> None:
         return
     task._log_destroy_pending = False  # type: ignore[attr-defined]
     chain: list[Any] = [task.get_coro()]
-    while asyncio.iscoroutine(awaited := getattr(chain[-1], "cr_await", None)):
-        chain.append(awaited)
+    _add_awaited(chain[0], chain)
     # An inner frame can outlive the outer ones: an exit stack that is being closed goes on to its next callback.
     for coroutine in chain:
         # If `close` of a compiled coroutine raises, mypyc leaves the error as the current exception, and it becomes the
@@ -398,12 +397,19 @@ def close_task(task: asyncio.Task[Any]) -> None:
         try:
             raise GeneratorExit
         except GeneratorExit:
-            _close(coroutine)
+            _close(coroutine, chain)
 
 
-def _close(coroutine: Coroutine[Any, Any, Any]) -> None:
+def _add_awaited(coroutine: Any, chain: list[Any]) -> None:
+    while asyncio.iscoroutine(coroutine := getattr(coroutine, "cr_await", None)):
+        if coroutine not in chain:
+            chain.append(coroutine)
+
+
+def _close(coroutine: Coroutine[Any, Any, Any], chain: list[Any]) -> None:
     for _ in range(_CLOSE_ATTEMPTS_MAX):
         # A frame that awaits in its cleanup says so with RuntimeError, and is closed again from there.
         with contextlib.suppress(BaseException):
             coroutine.close()
             return
+        _add_awaited(coroutine, chain)  # its cleanup has started more frames

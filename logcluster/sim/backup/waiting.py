@@ -8,8 +8,8 @@ from typing import Final
 from logcluster.sim.world import World
 
 POLL_MS: Final = 200
-PATIENCE_MS: Final = 12_000
-"""Longer than any visibility timeout or delay of the clients."""
+PATIENCE_MS: Final = 45_000
+"""As long as the workloads wait for their own queues after the faults."""
 
 
 async def until_none_missing(world: World, missing: Callable[[], list[str]]) -> list[str]:

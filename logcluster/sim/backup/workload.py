@@ -14,9 +14,7 @@ from logcluster.apps.backup import create_backup, restore_backup, tiered, verify
 from logcluster.core.metadata.topic_config import REMOTE_STORAGE_KEY
 from logcluster.model.errors import LogClusterError, UnknownServerError
 from logcluster.objects.store import ObjectStore
-from logcluster.runtime.window import for_each
 from logcluster.sim.faults.plan import Plan
-from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.sim.standby.store import MemoryStore
 from logcluster.sim.workload.actor import CLIENT_OPTIONS
 from logcluster.sim.workload.ledger import Ledger
@@ -132,8 +130,6 @@ class BackupWorkload:
                     self._report("backup-message-lost", f"{protocol.name}: {lost[0]}, and {len(lost) - 1} more")
         except LogClusterError as error:
             self._report("backup-stuck", f"the restored cluster cannot be used: {error!r}")
-        # A node that is still ending connections cannot be discarded with its world.
-        await for_each(restored.nodes.values(), SimulatedNode.stop, count_max=self._brokers)
 
     async def _run(self, started_ms: int) -> None:
         for at_ms in self._starts_ms:
