@@ -62,9 +62,10 @@ class MqttSessions(Component):
         self.internal_topics = {name: _internal_topic(context, name, count) for name, count in partitions.items()}
         store = context.components.require(CoordinatorStore)
         self.runtimes = {name: store.runtime(MqttCoordinator(name), ChangeCodec()) for name in partitions}
-        topics = LogTopics(environment, context.admin, list(self.internal_topics.values()))
+        topics = LogTopics(environment, context.admin, list(self.internal_topics.values()), self._scope)
         reads = LogReads(environment, context.fetch, context.offsets)
         feed = Feed(environment, topics, reads, Unpacker(disk=context.disk, turns=context.turns), self._scope)
+        topics.wait_for_readers = feed.catch_up
         access = LogAccess(environment=environment, topics=topics, reads=reads, feed=feed)
         self.host = MqttHost(access, self.runtimes[MQTT_SESSIONS_TOPIC], self.runtimes[MQTT_RETAINED_TOPIC])
         for runtime in self.runtimes.values():
@@ -108,7 +109,6 @@ class MqttSessions(Component):
             if self.requests.links.attachment_count:
                 await self._context.clock.sleep_ms(CLOSE_POLL_MS)
         self.requests.publisher.close()
-        self.host.access.topics.close()
         await self.host.close()
         await self._scope.close()
         for runtime in self.runtimes.values():

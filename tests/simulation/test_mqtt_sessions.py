@@ -405,6 +405,21 @@ async def test_the_former_mqtt_mapping_is_read_for_a_while_after_a_change(cluste
     assert [record.value for record in await cluster.logged("new")] == [b"mapped"]
 
 
+@scenario(topics="t=old", partitions=1)
+async def test_the_former_mqtt_mapping_is_read_until_the_shards_have_caught_up(cluster):
+    cluster.monkeypatch.setattr(log_topics, "FORMER_RULES_MS", 500)
+    device = await cluster.connect("device")
+    await device.subscribe("t")
+    async with cluster.world.connect(cluster.world.driver) as client, client.producer(transactional_id="x") as producer:
+        async with producer.transaction() as transaction:
+            await transaction.send("old", b"open", key=b"t")
+            await device.publish("t", b"held up")
+            await client.admin.alter_settings({"mqtt.topics": "t=new"})
+            await cluster.world.sleep_ms(2_000)
+        assert await device.wait_for(2) == [b"open", b"held up"]
+    await cluster.wait(lambda: not any(cluster.component(one).host.access.topics.map.former for one in cluster.nodes))
+
+
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_returning_to_a_former_mqtt_mapping_does_not_revive_retained_messages(monkeypatch, is_restarted):
     @scenario(topics="a/#=old")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from logcluster.broker.mqtt.environment import RETRY_PAUSE_MS, MqttEnvironment, leader_of
@@ -67,6 +68,11 @@ class Follower:
             self.size_bytes += block.size_bytes
             self._on_block()
 
+    def has_reached(self, ends: Mapping[PartitionKey, int]) -> bool:
+        """Whether everything before these offsets has been processed."""
+        is_read = all(self.offsets.get(key, end) >= end for key, end in ends.items())
+        return is_read and all(block.start >= ends.get(block.key, 0) for block in self.blocks)
+
     def finish(self, block: Block) -> None:
         """Remove the first block, unless `follow` has."""
         if self.blocks and self.blocks[0] is block:
@@ -96,6 +102,17 @@ class Feed:
         else:
             self._followers.pop(follower, None)
         self._plan()
+
+    async def catch_up(self) -> None:
+        """Wait until the followers have processed all present records, also those behind open transactions."""
+        ends: dict[PartitionKey, int] | None = None
+        while self._followers:
+            if ends is None:
+                with suppress(LogClusterError):
+                    ends = await self._reads.ends(self._topics.topics, includes_open=True)
+            if ends is not None and all(follower.has_reached(ends) for follower in self._followers):
+                return
+            await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if self._followers and delta.changed_partitions:

@@ -49,8 +49,11 @@ class LogReads:
         peers = self._environment.peers
         return await peers.call_once(leader, local=lambda _: self.serve(request), remote=remote, timeout_ms=timeout_ms)
 
-    async def ends(self, topics: Iterable[LogTopic]) -> dict[PartitionKey, int]:
+    async def ends(self, topics: Iterable[LogTopic], *, includes_open: bool = False) -> dict[PartitionKey, int]:
         """Return offsets behind all records that were acknowledged before the call, up to any open transaction.
+
+        Args:
+            includes_open: go beyond open transactions.
 
         Raises:
             LogClusterError: a partition stayed unavailable.
@@ -61,21 +64,22 @@ class LogReads:
         ends: dict[PartitionKey, int] = {}
         while missing := [key for key in keys if key not in ends and key[0] in metadata.image.topics]:
             try:
-                await self._find_ends(missing, ends)
+                await self._find_ends(missing, ends, includes_open=includes_open)
             except LogClusterError:
                 if clock.monotonic_ms() >= deadline_ms:
                     raise
                 await clock.sleep_ms(BACKOFF_MS)
         return ends
 
-    async def _find_ends(self, keys: list[PartitionKey], ends: dict[PartitionKey, int]) -> None:
+    async def _find_ends(self, keys: list[PartitionKey], ends: dict[PartitionKey, int], *, includes_open: bool) -> None:
         """Ask the leader of the first partition for all that it leads."""
         leader_for = partial(leader_of, self._environment.metadata.image)
         leader = leader_for(*keys[0])
         if leader is None:
             raise LeaderNotAvailable("a partition that stores MQTT messages has no leader")
         positions = positions_of({key: 0 for key in keys if leader_for(*key) is leader})
-        for part in (await self.read(leader, pb.ReadMqttLogRequest(positions=positions, finds_ends=True))).parts:
+        request = pb.ReadMqttLogRequest(positions=positions, finds_ends=True, includes_open_transactions=includes_open)
+        for part in (await self.read(leader, request)).parts:
             if part.HasField("error"):
                 raise error_from_detail(part.error)
             ends[part.position.topic_id, part.position.partition] = part.next_offset
@@ -88,7 +92,8 @@ class LogReads:
             try:
                 item = self._item(position)
                 if request.finds_ends or position.offset < 0:
-                    offset = await self._find(item, Position.LATEST if request.finds_ends else -position.offset)
+                    wanted = Position.LATEST if request.finds_ends else -position.offset
+                    offset = await self._find(item, wanted, is_committed_only=not request.includes_open_transactions)
                     response.parts.add(position=position, next_offset=offset)
                 else:
                     items.append((position, item))
@@ -121,9 +126,9 @@ class LogReads:
             is_committed_only=True,
         )
 
-    async def _find(self, item: FetchPartition, wanted: Position | int) -> int:
+    async def _find(self, item: FetchPartition, wanted: Position | int, *, is_committed_only: bool = True) -> int:
         # The end comes first, so that no record is skipped that arrives during the search.
-        end = (await self._offsets.find(THIS_NODE, item, Position.LATEST, is_committed_only=True)).offset
+        end = (await self._offsets.find(THIS_NODE, item, Position.LATEST, is_committed_only=is_committed_only)).offset
         assert end is not None
         if wanted is Position.LATEST:
             return end

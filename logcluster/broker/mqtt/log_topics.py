@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple, cast
 
 from logcluster.broker.coordinators.internal_topic import InternalTopic
@@ -24,6 +24,7 @@ from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import InvalidTopic, LogClusterError, TopicAlreadyExists
 from logcluster.model.hashing import murmur2
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.scope import TaskScope
 
 log = get_logger("mqtt")
 
@@ -47,19 +48,24 @@ class LogTopics:
     Attributes:
         routes: the results of `route`, which callers may read first.
         is_creating: whether a missing topic is being created.
+        wait_for_readers: returns when this broker's shards have processed all that the topics hold now.
     """
 
-    def __init__(self, environment: MqttEnvironment, admin: AdminRequests, internal: Sequence[InternalTopic]) -> None:
+    def __init__(
+        self, environment: MqttEnvironment, admin: AdminRequests, internal: Sequence[InternalTopic], scope: TaskScope
+    ) -> None:
         self.map = TopicMap.parse(environment.settings().default_topic, environment.settings().topics)
         self.topics: tuple[LogTopic, ...] = ()
         self.routes: dict[bytes, Route] = {}
         self.is_creating = False
+        self.wait_for_readers: Callable[[], Awaitable[None]] | None = None
         self._environment, self._admin, self._internal = environment, admin, internal
         self._cached_count = 0
         self._watchers: list[Callable[[], None]] = []
         self._lock = asyncio.Lock()
         self._retry_at_ms = 0
-        self._former_timer: asyncio.TimerHandle | None = None
+        self._scope = scope
+        self._retiring: asyncio.Task[None] | None = None
         self._update()
 
     def watch(self, on_change: Callable[[], None]) -> None:
@@ -76,13 +82,17 @@ class LogTopics:
         parsed = TopicMap.parse(settings.default_topic, settings.topics)
         if parsed[:2] == self.map[:2]:
             return
-        self.close()
-        self._former_timer = asyncio.get_running_loop().call_later(FORMER_RULES_MS / 1000, self._set_map, parsed)
+        if self._retiring is not None:
+            self._retiring.cancel()
+        if not self._scope.is_closed:
+            self._retiring = self._scope.spawn(self._retire_former_rules(parsed), name="former-rules")
         self._set_map(parsed.after(self.map) if self.is_in_use else parsed)
 
-    def close(self) -> None:
-        if self._former_timer is not None:
-            self._former_timer.cancel()
+    async def _retire_former_rules(self, current: TopicMap) -> None:
+        await self._environment.clock.sleep_ms(FORMER_RULES_MS)
+        if self.wait_for_readers is not None:
+            await self.wait_for_readers()
+        self._set_map(current)
 
     def _set_map(self, topic_map: TopicMap) -> None:
         self.map = topic_map

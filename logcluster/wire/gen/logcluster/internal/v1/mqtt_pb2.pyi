@@ -105,9 +105,12 @@ class ReadMqttLogRequest(_message.Message):
     POSITIONS_FIELD_NUMBER: _builtins.int
     WAIT_MS_FIELD_NUMBER: _builtins.int
     FINDS_ENDS_FIELD_NUMBER: _builtins.int
+    INCLUDES_OPEN_TRANSACTIONS_FIELD_NUMBER: _builtins.int
     wait_ms: _builtins.int
     finds_ends: _builtins.bool
     """Return the last stable offsets as `next_offset`, and no records."""
+    includes_open_transactions: _builtins.bool
+    """With `finds_ends`, return the high watermarks instead. Brokers before 0.14.0 ignore it."""
     @_builtins.property
     def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttLogPosition]: ...
     def __init__(
@@ -116,10 +119,11 @@ class ReadMqttLogRequest(_message.Message):
         positions: _abc.Iterable[Global___MqttLogPosition] | None = ...,
         wait_ms: _builtins.int = ...,
         finds_ends: _builtins.bool = ...,
+        includes_open_transactions: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["finds_ends", b"finds_ends", "positions", b"positions", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finds_ends", b"finds_ends", "includes_open_transactions", b"includes_open_transactions", "positions", b"positions", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
