@@ -49,6 +49,7 @@ class MqttSessions(Component):
             incarnation_id=context.incarnation_id,
             settings=lambda: context.settings.current.mqtt,
             failure_grace_ms=context.config.queues.failure_grace_ms,
+            pauses=context.lifecycle.pauses,
             metadata=context.loader,
             channels=context.channels,
             peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),

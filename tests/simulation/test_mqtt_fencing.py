@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from support.sim.mqtt_sessions import scenario
 
+from logcluster.broker.metadata.pauses import RECOVERY_MS
 from logcluster.broker.mqtt import publishing, shard
 from logcluster.broker.mqtt.admin import MqttAdministration
 from logcluster.broker.mqtt.forwarder import LineForwarder
@@ -86,7 +87,7 @@ async def test_a_session_ends_with_the_process_of_its_broker_or_after_the_grace_
         await cluster.wait(lambda: cluster.session("device") is None, timeout_ms=wait_ms)
         if cluster.nodes[victim].is_paused:
             cluster.nodes[victim].resume()
-            await cluster.world.sleep_ms(2_000)
+            await cluster.world.sleep_ms(RECOVERY_MS + 1_000)
     await cluster.world.sleep_ms(200)
     assert await values(cluster) == [b"offline"] * 2
 
@@ -186,3 +187,21 @@ async def test_no_producer_epoch_is_stored_until_the_feature_level_allows_it(clu
     await cluster.declare("changes-the-metadata")
     assert not await device.publish("t", b"b")
     assert cluster.session("device").producer is not None
+
+
+@scenario()
+async def test_a_connect_that_waited_out_a_pause_does_not_replace_the_session(cluster):
+    publisher = await cluster.connect("publisher")
+    paused = cluster.nodes[2]
+    paused.pause()
+    await cluster.world.sleep_ms(6_000)
+    device = await cluster.connect("device", 1, clean=True)
+    await device.subscribe("t")
+    await device.close()
+    await publisher.publish("t", b"queued")
+    paused.resume()
+    await cluster.world.sleep_ms(1_000)
+    with pytest.raises(MqttError, match="paused"):
+        await cluster.connect("device", 2, clean=True)
+    await cluster.world.sleep_ms(4_500)
+    assert await (await cluster.connect("device", 2)).wait_for(1) == [b"queued"]

@@ -9,6 +9,7 @@ from typing import Final
 from logcluster.broker.forwarding import Forwarder
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.config.sections import MqttSection
 from logcluster.core.metadata.image import MetadataImage
@@ -32,6 +33,7 @@ class MqttEnvironment:
     incarnation_id: bytes
     settings: Callable[[], MqttSection]
     failure_grace_ms: int
+    pauses: PauseDetector
     metadata: MetadataLoader
     channels: Channels
     peers: Peers

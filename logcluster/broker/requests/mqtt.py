@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from logcluster.broker.cluster_clock import time_gap
+from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.mqtt.connection import SessionAttachment
 from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.links import Links
@@ -67,12 +68,15 @@ class MqttRequests:
                 Reason.CLIENT_IDENTIFIER_NOT_VALID, "the client ID must be the user name, or start with it and a colon"
             )
         request = request._replace(expiry_s=min(request.expiry_s, self.environment.settings().session_expiry_s_max))
-        attachment = None
+        attachment, pauses = None, self.environment.pauses
+        is_late, may_have_waited = pauses.watch(), pauses.is_recovering()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1000):
                 await self.topics.ensure()
                 will = None if request.will is None else self._will(caller, request.will.publication)
                 producer = await self.publisher.identity()
+                if may_have_waited or is_late():  # it would replace the session that its client has opened since
+                    raise late_request()
                 attachment = SessionAttachment(self.links, client_id, request.receive_max)
                 is_present = await attachment.connect(caller.principal, request, will, producer)
             if attachment.error is not None:
