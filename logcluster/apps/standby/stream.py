@@ -23,6 +23,8 @@ GATHER_MS: Final = 20
 POLL_MS: Final = 10
 RETRY_MS: Final = 200
 HOLD_INTERVAL_MS: Final = 2_000
+AWAY_MS: Final = 2_000
+"""A source that was not heard for this long may have been restarted without causing an error."""
 STALL_MS: Final = 1_000
 """A partition that fails for this long may have been deleted, which only a new cut can show."""
 
@@ -34,6 +36,7 @@ class Flow:
     Attributes:
         is_busy: it is part of a fetch, whose response has not been passed on yet.
         turn: the partitions that have waited longest for records come first in a fetch.
+        heard_ms: a time at which the source had the records that were copied; None after an error.
     """
 
     track: Track
@@ -43,6 +46,7 @@ class Flow:
     error: LogClusterError | None = None
     failed_ms: int = 0
     retry_ms: int = 0
+    heard_ms: int | None = None
 
     @property
     def is_durable(self) -> bool:
@@ -153,14 +157,20 @@ class Stream:
 
     async def _fetch(self, leader_id: int, flows: list[Flow]) -> int:
         asked = {flow.track.partition: flow for flow in flows}
+        sent_ms, rechecked = self._clock.monotonic_ms(), []
         for flow in flows:
-            flow.is_busy = True
+            if flow.heard_ms is None or sent_ms - flow.heard_ms > AWAY_MS:
+                flow.track.recheck()
+                rechecked.append(flow)
+            flow.is_busy, flow.heard_ms = True, sent_ms
         try:
             responses = await self._source.fetch(
                 leader_id, [flow.track.wanted() for flow in flows], wait_ms=FETCH_WAIT_MS
             )
         except LogClusterError as error:
             responses = [Fetched(partition, error=error) for partition in asked]
+        for flow in rechecked:  # on a slow link, every fetch would otherwise repeat the last batch
+            flow.heard_ms = self._clock.monotonic_ms()
         for fetched in responses:
             if self.flows.get(fetched.partition) is (flow := asked[fetched.partition]):
                 await self._take(flow, fetched)
@@ -174,6 +184,7 @@ class Stream:
 
     async def _take(self, flow: Flow, fetched: Fetched) -> None:
         if fetched.error is not None:
+            flow.heard_ms = None
             self._note(flow, fetched.error)
             return
         asked_offset = flow.track.wanted().offset

@@ -90,6 +90,8 @@ class Track:
     needs_every_offset: bool = False
     _source_start_offset: int = 0
     _last_epoch: int = -1
+    _last_header: BatchHeader | None = None
+    _is_rechecking: bool = False
     _has_transactions: bool = False
 
     def __post_init__(self) -> None:
@@ -102,8 +104,13 @@ class Track:
 
     def wanted(self) -> Wanted:
         """The next fetch."""
-        offset = max(self.end_offset - bool(self.tail), self._source_start_offset)
+        offset = max(self.end_offset - (bool(self.tail) or self._is_rechecking), self._source_start_offset)
         return Wanted(self.partition, offset, self._last_epoch, self.stable_offset)
+
+    def recheck(self) -> None:
+        """Fetch the last batch again and compare it. A source that was rolled back reuses its leader epochs."""
+        last = self._last_header
+        self._is_rechecking = last is not None and last.next_offset == self.end_offset
 
     def aim(self, mark: int, *, is_safe: bool, start_offset: int = 0) -> None:
         """Copy up to a new cut. With `is_safe`, its markers need not wait for the seal."""
@@ -139,10 +146,13 @@ class Track:
             return Taken()
         if fetched.start_offset > self.wanted().offset:
             self._source_start_offset, self._last_epoch, self.tail = fetched.start_offset, -1, b""
+            self._is_rechecking = False
             if fetched.start_offset != fetched.end_offset:
                 return Taken()  # the first batch may start below the log start offset
         if self.tail and batches:
             self._compare(data, batches[0][1])
+        if self._is_rechecking and batches:
+            self._compare_again(batches[0][1])
         direct: list[bytes] = []
         staged: list[bytes] = []
         start_offset = self._source_start_offset if self._source_start_offset > self.end_offset else 0
@@ -179,7 +189,7 @@ class Track:
                 batch = padding_batch(next_offset)
             self._has_transactions = self._has_transactions or header.is_transactional
             self._add(batch, next_offset, staged if must_wait else direct, staged)
-        self._last_epoch = header.leader_epoch
+        self._last_epoch, self._last_header = header.leader_epoch, header
         return True
 
     def _add(self, batch: bytes, next_offset: int, preferred: list[bytes], staged: list[bytes]) -> None:
@@ -213,6 +223,14 @@ class Track:
         if header.base_offset < self.end_offset and not is_same_batch(self.tail, own, data, header):
             raise self._diverged(f"has other records at offset {own.base_offset}")
         self.tail = b""
+
+    def _compare_again(self, header: BatchHeader) -> None:
+        last, self._is_rechecking = self._last_header, False
+        if last is None or header.base_offset >= self.end_offset or not (last.record_count and header.record_count):
+            return  # compaction has removed it
+        is_rewritten = last.is_control or last.record_count != header.record_count
+        if _identity(last) != _identity(header) or not (is_rewritten or last.crc == header.crc):
+            raise self._diverged(f"has other records at offset {last.base_offset}")
 
     def _diverged(self, what: str) -> StandbyDiverged:
         return diverged(self.partition.topic, f"the source's partition {self.partition.partition} {what}")

@@ -125,3 +125,17 @@ def test_a_transaction_that_began_beyond_the_mark_is_not_the_one_that_was_commit
     partition.filter(batch(first_offset, b"a", producer_id=1, producer_epoch=0, attributes=TRANSACTIONAL_FLAG))
     closing = decode_control(partition.close(log_end_offset=6))
     assert (closing.control_type, closing.offset) == (expected, 6)
+
+
+@pytest.mark.parametrize("last", [b"b", b"x"], ids=["same", "rolled back"])
+def test_a_recheck_compares_the_last_batch_again(last):
+    track = aimed(9)
+    take(track, batch(0, b"a"), batch(1, b"b"))
+    track.recheck()
+    assert track.wanted().offset == 1
+    if last == b"b":
+        assert offsets(take(track, batch(1, last), batch(2, b"c"))) == [[2], []]
+        assert track.wanted().offset == 3
+    else:
+        with pytest.raises(StandbyDiverged, match="other records at offset 1"):
+            take(track, batch(1, last), batch(2, b"c"))
