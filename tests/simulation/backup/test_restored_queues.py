@@ -120,3 +120,22 @@ def test_a_restore_names_the_queues_whose_messages_it_lets_expire(old_backup, co
             assert not await queue.read(2, timeout_ms=1_500)
 
     play(target, feature_level_max=level)
+
+
+def test_an_overdue_scheduled_record_keeps_its_time_to_live():
+    store = MemoryStore()
+
+    async def source(world, client):
+        await client.admin.create_topic("jobs", partitions=1)
+        async with client.producer() as producer:
+            await producer.send("jobs", b"job", delay_ms=10_000, ttl_ms=10_000)
+        await create_backup(client, store)
+
+    async def target(world, client):
+        await world.sleep_ms(40_000)
+        await restore_backup(client, store)
+        async with client.queue("jobs", group="g") as queue:
+            assert [one.value for one in await queue.read(1, timeout_ms=5_000)] == [b"job"]
+
+    play(source)
+    play(target)

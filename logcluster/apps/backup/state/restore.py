@@ -192,7 +192,8 @@ class StateRestore:
         Args:
             expiry_gains_ms: see `Translation`.
         """
-        translation = Translation(self._outcomes, await self._restored_partitions(), expiry_gains_ms)
+        partitions = await self._restored_partitions()
+        translation = Translation(self._outcomes, partitions, expiry_gains_ms, self._context.clock.now_ms())
         return {
             **await self._settings.run(),
             "offsets": await self._import_offsets(translation),

@@ -28,6 +28,8 @@ from logcluster.core.queues.lease_runs import runs_below, runs_expiring_later
 from logcluster.model.finished_offsets import FinishedOffsets
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey, QueueProgress
+from logcluster.record.expiry import expiry_header, expiry_of, may_expire
+from logcluster.wire.gen.logcluster.v1 import record_pb2
 
 
 class RestoredPartition(NamedTuple):
@@ -63,6 +65,7 @@ class Translation:
     Args:
         partitions: the restored partitions, by their identity in the source cluster.
         expiry_gains_ms: by topic, how much is added to the expiry times in histories and leases.
+        now_ms: the time of the restore. A scheduled record that is overdue then keeps its whole time to live.
     """
 
     def __init__(
@@ -70,7 +73,9 @@ class Translation:
         outcomes: Outcomes,
         partitions: Mapping[TopicIdPartition, RestoredPartition],
         expiry_gains_ms: Mapping[str, int] | None = None,
+        now_ms: int = 0,
     ) -> None:
+        self._now_ms = now_ms
         self._expiry_gains_ms = expiry_gains_ms or {}
         self._outcomes = outcomes
         self._partitions = partitions
@@ -139,7 +144,8 @@ class Translation:
         restored = self._partitions.get(partition_of_timeline(record.timeline))
         if restored is None or (record.timeline == self._entity and record.key in self._sent):
             return None
-        return record._replace(timeline=timeline_name(restored.partition))
+        content = record.content and _expiring_later(record.content, self._now_ms - time_of(record.key))
+        return record._replace(timeline=timeline_name(restored.partition), content=content)
 
     def recurring(
         self, definition: Definition, flight: Flight | None, progress: Progress
@@ -159,6 +165,16 @@ class Translation:
         sending = in_flight(record)
         destination = None if sending is None else self._partitions.get(sending[0])
         return sending is not None and destination is not None and sending[1] in destination.arrived
+
+
+def _expiring_later(content: bytes, gain_ms: int) -> bytes:
+    if gain_ms <= 0 or not may_expire(content):
+        return content
+    record = record_pb2.Record.FromString(content)
+    for header in record.headers:
+        if (expires_at_ms := expiry_of([(header.key, header.value)])) is not None:
+            _, header.value = expiry_header(expires_at_ms + gain_ms)
+    return record.SerializeToString()
 
 
 def _clamped(progress: QueueProgress, end_offset: int) -> QueueProgress:
