@@ -28,6 +28,7 @@ from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_health import storage_failure
 from logcluster.storage.recovery import RecoveryContext
+from logcluster.storage.start_marker import keeps_start_markers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,7 +81,7 @@ class LastRun:
             checkpoints=checkpoints,
             boot_id=boot_id,
             last_boot_id=str(boot["boot_id"]) if boot else None,
-            has_start_markers=bool(boot.get("start_markers")),
+            has_start_markers=keeps_start_markers(boot),
         )
 
     @property

@@ -6,12 +6,17 @@ name. It is renamed before the segments are, and so needs no sync of its own.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from logcluster.storage.filesystem import Filesystem, join
 
 PREFIX: Final = "start-"
+
+
+def keeps_start_markers(boot: Mapping[str, object]) -> bool:
+    """Whether the run that wrote this boot file moved the markers. A lost file must not turn the check off."""
+    return not boot or bool(boot.get("start_markers"))
 
 
 def marked_offset(names: Iterable[str]) -> int:

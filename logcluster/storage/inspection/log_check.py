@@ -31,7 +31,7 @@ from logcluster.storage.inspection.files import Files, read_file, read_if_valid,
 from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
 from logcluster.storage.merging import MERGE_FILE
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX, segment_stem
-from logcluster.storage.start_marker import marked_offset
+from logcluster.storage.start_marker import keeps_start_markers, marked_offset
 
 FINDINGS_PER_LOG_MAX: Final = 100
 
@@ -93,7 +93,7 @@ class Checkpoints:
             content and {name: PartitionCheckpoint(*values) for name, values in content["partitions"].items()},
             marker.get("broker_epoch"),
             not files.boot_id() or boot.get("boot_id") != files.boot_id(),
-            bool(boot.get("start_markers")),
+            keeps_start_markers(boot),
         )
 
     def of(self, directory: str) -> PartitionCheckpoint | None:

@@ -56,3 +56,10 @@ def test_a_log_of_an_earlier_release_gets_its_marker(filled):
     for _ in range(2):
         assert not filled.open().quarantined
         filled.lose_power()
+
+
+def test_a_lost_boot_file_does_not_hide_a_lost_segment(filled):
+    filled.kill()
+    filled.disk.remove(f"{filled.root}/{BOOT_FILE}")
+    lose_first(filled)
+    assert filled.open().quarantined
