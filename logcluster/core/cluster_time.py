@@ -116,7 +116,8 @@ class ClusterTime:
         if chosen is not None:
             self._set(now_ms, own_offset_ms if agree(own_offset_ms, chosen) else chosen)
         is_plausible = not self._has_jumped_at_start and (bool(peers or old_count) or not silent_count)
-        has_waited = now_ms - self._started_ms >= self._grace_ms and self._jump is None
+        wait_ms = self._grace_ms if silent_count else min(self._grace_ms, GRACE_MS_MIN)  # NTP acts soon after a boot
+        has_waited = now_ms - self._started_ms >= wait_ms and self._jump is None
         if has_witness or is_plausible or has_waited:
             self.gap = NO_GAP
         self._own_offset_ms = own_offset_ms

@@ -114,9 +114,10 @@ def test_after_a_short_absence_the_only_clock_is_believed():
 )
 def test_without_a_witness_the_absence_is_a_gap_for_the_grace_period(absence_ms, peers, silent_count):
     time = restarted(absence_ms)
-    time.compare(HOUR_MS - 1, Reading("own", NOW_MS), peers, silent_count=silent_count)
+    wait_ms = HOUR_MS if silent_count else GRACE_MS_MIN
+    time.compare(wait_ms - 1, Reading("own", NOW_MS), peers, silent_count=silent_count)
     assert time.gap == range(NOW_MS - absence_ms + GRACE_MS_MIN, NOW_MS + 1)
-    time.compare(HOUR_MS, Reading("own", NOW_MS), peers, silent_count=silent_count)
+    time.compare(wait_ms, Reading("own", NOW_MS), peers, silent_count=silent_count)
     assert not time.gap
 
 
@@ -129,7 +130,7 @@ def test_a_witness_closes_the_gap(witness):
 
 def test_the_gap_stays_until_a_late_correction_is_accepted():
     time, right_ms = restarted(12 * HOUR_MS), NOW_MS - 12 * HOUR_MS
-    for now_ms in (HOUR_MS - 1, HOUR_MS):
+    for now_ms in (GRACE_MS_MIN - 1, GRACE_MS_MIN):
         assert compare(time, now_ms, right_ms) == NOW_MS
         assert time.gap
     assert compare(time, 2 * HOUR_MS, right_ms) == right_ms
