@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 from collections.abc import Coroutine
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
@@ -163,9 +164,9 @@ async def _overload(stage: Stage) -> None:
     await producer.flush()
 
 
-async def _late_commit(stage: Stage) -> None:
+async def _joined_member(stage: Stage) -> tuple[_Client, Member]:
     await stage.create_topic(TOPIC, stage.others())
-    client, partition = _Client(stage), (TOPIC, 0)
+    client = _Client(stage)
     member = Member(
         client.cluster,
         "billing",
@@ -176,6 +177,21 @@ async def _late_commit(stage: Stage) -> None:
         rebalance_timeout_ms=1_000,
     )
     await client.run(member.join(lambda: True))
+    return client, member
+
+
+async def _commit_of_earlier_generation(stage: Stage) -> None:
+    (client, member), partition = await _joined_member(stage), (TOPIC, 0)
+    outdated, member.must_join = copy.copy(member), True
+    await client.run(member.join(lambda: True))
+    await client.run(member.commit({partition: 9}))
+    await client.run(outdated.commit({partition: 7}))
+    offset = (await client.run(member.committed()))[partition]
+    stage.expect(offset == 9, "commit-went-back", f"the offset is {offset}, after 9 was acknowledged")
+
+
+async def _late_commit(stage: Stage) -> None:
+    (client, member), partition = await _joined_member(stage), (TOPIC, 0)
     former = stage.leader_of(GROUP_TOPIC)
     assert former is not None
     stage.hold(client.process.name, former)
@@ -220,6 +236,16 @@ SCENARIOS: Final = (
         play=_overload,
         options=_OPTIONS,
         patch=Patch(Edit(errors.produce_error_code, "if not error.retriable or", "if True or")),
+    ),
+    Scenario(
+        name="commit-of-earlier-generation",
+        title="A commit from before a rebalance replaces one from after it",
+        source="KAFKA-5600",
+        safeguard="a member of a classic group commits only in the current generation",
+        ablation="classic-commit-fence",
+        expected=frozenset({"commit-went-back"}),
+        play=_commit_of_earlier_generation,
+        options=_OPTIONS,
     ),
     Scenario(
         name="late-forwarded-commit",
