@@ -228,8 +228,9 @@ class Track:
         last, self._is_rechecking = self._last_header, False
         if last is None or header.base_offset >= self.end_offset or not (last.record_count and header.record_count):
             return  # compaction has removed it
-        is_rewritten = last.is_control or last.record_count != header.record_count
-        if _identity(last) != _identity(header) or not (is_rewritten or last.crc == header.crc):
+        is_rewritten = last.record_count != header.record_count
+        is_same = _is_same_marker(last, header) if last.is_control else is_rewritten or last.crc == header.crc
+        if _identity(last) != _identity(header) or not is_same:
             raise self._diverged(f"has other records at offset {last.base_offset}")
 
     def _diverged(self, what: str) -> StandbyDiverged:
@@ -243,11 +244,18 @@ def is_same_batch(first: bytes, first_header: BatchHeader, second: bytes, second
     if _identity(first_header) != _identity(second_header):
         return False
     is_whole = first_header.record_count == second_header.record_count == first_header.last_offset_delta + 1
-    if not is_whole or first_header.is_control:
+    if first_header.is_control:
+        return _is_same_marker(first_header, second_header)
+    if not is_whole:
         return True
     return first_header.max_timestamp_ms == second_header.max_timestamp_ms and (
         first[HEADER_SIZE_BYTES : first_header.size_bytes] == second[HEADER_SIZE_BYTES : second_header.size_bytes]
     )
+
+
+def _is_same_marker(first: BatchHeader, second: BatchHeader) -> bool:
+    """A producer keeps its ID through a rollback of the source, so only their times tell its markers apart."""
+    return first.max_timestamp_ms == second.max_timestamp_ms or min(first.max_timestamp_ms, second.max_timestamp_ms) < 0
 
 
 def _identity(header: BatchHeader) -> tuple[int, ...]:

@@ -14,9 +14,9 @@ from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
 PARTITION = SourcePartition("t", b"1" * 16, 0)
 
 
-def marker(offset, kind=ControlType.COMMIT):
+def marker(offset, kind=ControlType.COMMIT, timestamp_ms=1):
     return build_control_batch(
-        kind, producer_id=1, producer_epoch=1, coordinator_epoch=0, timestamp_ms=1, base_offset=offset
+        kind, producer_id=1, producer_epoch=1, coordinator_epoch=0, timestamp_ms=timestamp_ms, base_offset=offset
     )
 
 
@@ -139,3 +139,13 @@ def test_a_recheck_compares_the_last_batch_again(last):
     else:
         with pytest.raises(StandbyDiverged, match="other records at offset 1"):
             take(track, batch(1, last), batch(2, b"c"))
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_later_marker_at_the_same_offset_is_a_divergence(is_running):
+    track = aimed(9, is_safe=True) if is_running else aimed(9, end_offset=1, tail=marker(0))
+    if is_running:
+        take(track, marker(0))
+        track.recheck()
+    with pytest.raises(StandbyDiverged, match="other records at offset 0"):
+        take(track, marker(0, timestamp_ms=2))
