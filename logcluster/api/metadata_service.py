@@ -36,6 +36,7 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
     Args:
         node_status: reports the status of this node.
         turns: the budget that all long-running work on this event loop shares.
+        time_ms: returns the cluster time, or 0 if it is in doubt.
     """
 
     def __init__(
@@ -47,7 +48,9 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
         client: ControllerClient,
         node_status: Callable[[], pb.GetNodeStatusResponse],
         turns: LoopBudget | None = None,
+        time_ms: Callable[[], int] = lambda: 0,
     ) -> None:
+        self._time_ms = time_ms
         self._loader = loader
         self._turns = turns or LoopBudget()
         self._encoded = EncodedTopics(self._turns)
@@ -75,6 +78,7 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
             cluster_id=image.cluster_id,
             controller_id=self._client.controller_id,
             metadata_offset=image.offset,
+            time_ms=self._time_ms(),
             brokers=[
                 _broker(image.brokers[broker_id], disk_full=broker_id in full, is_external=caller.is_external)
                 for broker_id in sorted(image.brokers)

@@ -52,6 +52,15 @@ def stamp_ms(clock: Clock) -> int:
     return clock.stamp_ms() if isinstance(clock, ClusterTimeClock) else clock.now_ms()
 
 
+def certain_ms(clock: Clock) -> int:
+    """The time by which clients correct their clocks, or 0 while this node may be the one that is wrong."""
+    if isinstance(clock, ClusterTimeClock):
+        time = clock.time
+        if not time.is_established or time.is_in_doubt or (clock.is_skewed and not time.is_confirmed):
+            return 0
+    return clock.now_ms()
+
+
 def time_gap(clock: Clock) -> range:
     """The expiry times that do not count as passed yet; see `ClusterTime.gap`."""
     return clock.time.gap if isinstance(clock, ClusterTimeClock) else NO_GAP

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeVar
 
 from grpc.aio import AioRpcError
 
+from logcluster.client.cluster_clock import ClusterClock
 from logcluster.client.metadata_cache import BrokerFacts, MetadataCache
 from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy, retry
@@ -195,6 +196,7 @@ class Connections:
         self._sources = sources
         self._cache = cache
         self._clock = clock
+        self.cluster_clock = ClusterClock(clock)
         self._generator = generator
         self._policy = policy
         self._connect_timeout_ms = connect_timeout_ms
@@ -288,8 +290,9 @@ class Connections:
             if trouble is not None:
                 raise trouble from error
 
+        asked_ms = self._clock.now_ms()
         try:
-            return await self._ask_until(
+            response: metadata_pb2.GetMetadataResponse = await self._ask_until(
                 lambda stubs: stubs.metadata.GetMetadata,
                 metadata_pb2.GetMetadataRequest(),
                 timeout_ms=self._connect_timeout_ms,
@@ -309,6 +312,8 @@ class Connections:
                 for endpoint in self._bootstrap
             }
             raise unreachable(by_address) from error
+        self.cluster_clock.compare(response.time_ms, asked_ms=asked_ms)
+        return response
 
     async def _tls_trouble(self, failures: Sequence[LogClusterError]) -> TlsHandshakeFailed | None:
         """Whether TLS is why nobody could be talked to, given how all attempts of a round failed."""
@@ -332,7 +337,12 @@ class Connections:
         Raises:
             LogClusterError: none answered.
         """
-        return await self._ask_round(lambda stubs: stubs.metadata.GetMetadata, request, timeout_ms=30_000)
+        asked_ms = self._clock.now_ms()
+        response: metadata_pb2.GetMetadataResponse = await self._ask_round(
+            lambda stubs: stubs.metadata.GetMetadata, request, timeout_ms=30_000
+        )
+        self.cluster_clock.compare(response.time_ms, asked_ms=asked_ms)
+        return response
 
     async def ask_any(
         self,

@@ -64,6 +64,10 @@ class Context:
         """Where the client can be used."""
         return self.connections.origin
 
+    def cluster_time_ms(self) -> int:
+        """The time by which delays and times to live are stamped and judged."""
+        return self.connections.cluster_clock.now_ms()
+
     @property
     def cache(self) -> MetadataCache:
         return self.metadata.cache

@@ -416,7 +416,7 @@ class Producer(Generic[Value, Key]):
         timing: Timing,
     ) -> RecordFuture:
         """Buffer a record that is delayed, or has a time to live, a priority or a message ID."""
-        now_ms = self._now_ms()
+        now_ms = self._context.cluster_time_ms()
         deliver_at_ms = timing.resolve(now_ms)
         value, key, pairs, partition = checked_record(topic, value, key, headers, partition)
         if timing.ttl_ms is not None:

@@ -15,6 +15,7 @@ from logcluster.api.raft_service import RaftService
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.api.restore_service import RestoreServicer
 from logcluster.api.rights_service import RightsServicer
+from logcluster.broker.cluster_clock import certain_ms
 from logcluster.broker.requests.metadata import MetadataRequests, ReplicaRequests
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.restore import RestoreRequests
@@ -73,6 +74,7 @@ class ClusterServices(Component):
             client=context.controller_client,
             node_status=context.status.response,
             turns=context.turns,
+            time_ms=lambda: certain_ms(context.clock),
         )
         replicas = ReplicaRequests(context.hosted, access=access)
         self._admin = AdminServicer(context.admin, broker_id=context.node_id, replicas=replicas)

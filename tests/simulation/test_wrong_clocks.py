@@ -140,3 +140,22 @@ def test_the_only_broker_keeps_what_expired_during_its_absence_until_the_grace_p
         assert [record[3] for record in (await backups.log_of(client, "dlq.unread"))[2]] == [b"short", b"long"]
 
     backups.play(script, settings={"node.clock_jump_grace_ms": 15_000})
+
+
+@pytest.mark.parametrize(("producer_ms", "consumer_ms"), [(-2 * HOUR_MS, 0), (0, 2 * HOUR_MS)])
+def test_the_clock_of_a_client_does_not_expire_records(producer_ms, consumer_ms):
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1)
+        world.driver.clock.skew_ms = producer_ms
+        async with world.connect(world.driver) as writer:
+            await backups.send(writer, "t", [b"expired"], ttl_ms=1_000)
+            await backups.send(writer, "t", [b"live"], ttl_ms=HOUR_MS)
+        await asyncio.sleep(2)
+        world.driver.clock.skew_ms = consumer_ms
+        async with (
+            world.connect(world.driver) as reader,
+            reader.consumer("t", start="earliest", until="end") as records,
+        ):
+            assert [record.value async for record in records] == [b"live"]
+
+    backups.play(script)

@@ -237,7 +237,10 @@ type GetMetadataResponse struct {
 	Brokers        []*Broker `protobuf:"bytes,4,rep,name=brokers,proto3" json:"brokers,omitempty"`
 	Topics         []*Topic  `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`
 	// The partitions of `lost_leaders` that now have newer leaders.
-	Leaders       []*TopicLeaders `protobuf:"bytes,6,rep,name=leaders,proto3" json:"leaders,omitempty"`
+	Leaders []*TopicLeaders `protobuf:"bytes,6,rep,name=leaders,proto3" json:"leaders,omitempty"`
+	// The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it, and
+	// before 0.14.0.
+	TimeMs        int64 `protobuf:"varint,7,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +315,13 @@ func (x *GetMetadataResponse) GetLeaders() []*TopicLeaders {
 		return x.Leaders
 	}
 	return nil
+}
+
+func (x *GetMetadataResponse) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
 }
 
 type Broker struct {
@@ -1340,7 +1350,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"partitions\x12#\n" +
 	"\rleader_epochs\x18\x04 \x03(\x05R\fleaderEpochs\x12\x1d\n" +
 	"\n" +
-	"leader_ids\x18\x05 \x03(\x05R\tleaderIds\"\xaf\x02\n" +
+	"leader_ids\x18\x05 \x03(\x05R\tleaderIds\"\xc8\x02\n" +
 	"\x13GetMetadataResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12(\n" +
@@ -1348,7 +1358,8 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\x0fmetadata_offset\x18\x03 \x01(\x03R\x0emetadataOffset\x12/\n" +
 	"\abrokers\x18\x04 \x03(\v2\x15.logcluster.v1.BrokerR\abrokers\x12,\n" +
 	"\x06topics\x18\x05 \x03(\v2\x14.logcluster.v1.TopicR\x06topics\x125\n" +
-	"\aleaders\x18\x06 \x03(\v2\x1b.logcluster.v1.TopicLeadersR\aleadersB\x10\n" +
+	"\aleaders\x18\x06 \x03(\v2\x1b.logcluster.v1.TopicLeadersR\aleaders\x12\x17\n" +
+	"\atime_ms\x18\a \x01(\x03R\x06timeMsB\x10\n" +
 	"\x0e_controller_id\"\xf0\x03\n" +
 	"\x06Broker\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12\x12\n" +

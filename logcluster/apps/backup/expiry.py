@@ -56,7 +56,7 @@ class RestoredAges:
 
     async def apply(self) -> dict[str, int]:
         """Restart the times to live while the topics are closed. Return the most that each topic's messages gain."""
-        admin, now_ms = self._client.admin, self._client._open().clock.now_ms()
+        admin, now_ms = self._client.admin, self._client._open().cluster_time_ms()
         gains_ms: dict[str, int] = {}
         outdated: list[str] = []
         overdue: list[str] = []

@@ -211,7 +211,7 @@ class MqttRestore:
     ) -> dict[str, int]:
         """Replace the cluster's shards, and return the counts. They stay closed for as long as the given topic does."""
         counts = {_COUNTED[name]: 0 for name in self.names}
-        wall_ms = self._context.clock.now_ms()
+        wall_ms = self._context.cluster_time_ms()
         for name in self.names:
             importer, marks = Importer(self._context, TOPICS[name], standby_source), list[RestoreMark]()
             async for key, value in read_pairs(self._read_section, name):

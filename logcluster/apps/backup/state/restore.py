@@ -193,7 +193,7 @@ class StateRestore:
             expiry_gains_ms: see `Translation`.
         """
         partitions = await self._restored_partitions()
-        translation = Translation(self._outcomes, partitions, expiry_gains_ms, self._context.clock.now_ms())
+        translation = Translation(self._outcomes, partitions, expiry_gains_ms, self._context.cluster_time_ms())
         return {
             **await self._settings.run(),
             "offsets": await self._import_offsets(translation),

@@ -15,43 +15,43 @@ _sym_db = _symbol_database.Default()
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_dot_errors__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1clogcluster/v1/metadata.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"\x85\x01\n\x12GetMetadataRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x12\n\nall_topics\x18\x02 \x01(\x08\x12\x18\n\x10include_internal\x18\x03 \x01(\x08\x12\x31\n\x0clost_leaders\x18\x04 \x03(\x0b\x32\x1b.logcluster.v1.TopicLeaders\"n\n\x0cTopicLeaders\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x12\n\npartitions\x18\x03 \x03(\x05\x12\x15\n\rleader_epochs\x18\x04 \x03(\x05\x12\x12\n\nleader_ids\x18\x05 \x03(\x05\"\xec\x01\n\x13GetMetadataResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x1a\n\rcontroller_id\x18\x02 \x01(\x05H\x00\x88\x01\x01\x12\x17\n\x0fmetadata_offset\x18\x03 \x01(\x03\x12&\n\x07\x62rokers\x18\x04 \x03(\x0b\x32\x15.logcluster.v1.Broker\x12$\n\x06topics\x18\x05 \x03(\x0b\x32\x14.logcluster.v1.Topic\x12,\n\x07leaders\x18\x06 \x03(\x0b\x32\x1b.logcluster.v1.TopicLeadersB\x10\n\x0e_controller_id\"\xda\x02\n\x06\x42roker\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\tgrpc_port\x18\x03 \x01(\x05\x12\x11\n\tlane_port\x18\x04 \x01(\x05\x12\x11\n\thttp_port\x18\x05 \x01(\x05\x12\x0c\n\x04rack\x18\x06 \x01(\t\x12\x14\n\x0c\x62roker_epoch\x18\x07 \x01(\x03\x12)\n\x05state\x18\x08 \x01(\x0e\x32\x1a.logcluster.v1.BrokerState\x12\x11\n\tdisk_full\x18\t \x01(\x08\x12\x12\n\nkafka_port\x18\n \x01(\x05\x12\x0f\n\x07machine\x18\x0b \x01(\t\x12\x17\n\x0f\x64\x65\x63ommissioning\x18\x0c \x01(\x08\x12\x30\n\x08\x65xternal\x18\r \x01(\x0b\x32\x1e.logcluster.v1.ExternalAddress\x12\x13\n\x0bis_external\x18\x0e \x01(\x08\x12\x0f\n\x07gateway\x18\x0f \x01(\x08\"Y\n\x0f\x45xternalAddress\x12\x0c\n\x04host\x18\x01 \x01(\t\x12\x11\n\tgrpc_port\x18\x02 \x01(\x05\x12\x11\n\tlane_port\x18\x03 \x01(\x05\x12\x12\n\nkafka_port\x18\x04 \x01(\x05\"\xb5\x01\n\x05Topic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x10\n\x08internal\x18\x03 \x01(\x08\x12,\n\npartitions\x18\x04 \x03(\x0b\x32\x18.logcluster.v1.Partition\x12)\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x11\n\tread_only\x18\x06 \x01(\x08\x12\x0e\n\x06tiered\x18\x07 \x01(\x08\"\x87\x02\n\tPartition\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x16\n\tleader_id\x18\x02 \x01(\x05H\x00\x88\x01\x01\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\x04 \x01(\x05\x12\x10\n\x08replicas\x18\x05 \x03(\x05\x12\x18\n\x10in_sync_replicas\x18\x06 \x03(\x05\x12 \n\x18\x65ligible_leader_replicas\x18\x07 \x03(\x05\x12\x18\n\x10offline_replicas\x18\x08 \x03(\x05\x12*\n\x04move\x18\t \x01(\x0b\x32\x1c.logcluster.v1.PartitionMoveB\x0c\n\n_leader_id\"d\n\rPartitionMove\x12\x10\n\x08original\x18\x01 \x03(\x05\x12\x0e\n\x06target\x18\x02 \x03(\x05\x12!\n\x19throttle_bytes_per_second\x18\x03 \x01(\x03\x12\x0e\n\x06origin\x18\x04 \x01(\t\"\x17\n\x15\x44\x65scribeQuorumRequest\"\xbb\x01\n\x16\x44\x65scribeQuorumResponse\x12\x16\n\tleader_id\x18\x01 \x01(\x05H\x00\x88\x01\x01\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x03 \x01(\x03\x12*\n\x06voters\x18\x04 \x03(\x0b\x32\x1a.logcluster.v1.QuorumVoter\x12+\n\x07joining\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.QuorumVoterB\x0c\n\n_leader_id\"\xaa\x01\n\x0bQuorumVoter\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\x0c\x12\x0c\n\x04host\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\x12\x13\n\x0bmatch_index\x18\x05 \x01(\x03\x12\x1c\n\x0flast_contact_ms\x18\x06 \x01(\x03H\x00\x88\x01\x01\x12\x11\n\tdisk_lost\x18\x07 \x01(\x08\x42\x12\n\x10_last_contact_ms\"\x16\n\x14GetNodeStatusRequest\"\xdb\x03\n\x15GetNodeStatusResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\r\n\x05ready\x18\x04 \x01(\x08\x12\x0f\n\x07reasons\x18\x05 \x03(\t\x12\x0f\n\x07version\x18\x06 \x01(\t\x12\x11\n\tuptime_ms\x18\x07 \x01(\x03\x12\x1b\n\x13resident_size_bytes\x18\x08 \x01(\x03\x12\x17\n\x0fpartition_count\x18\t \x01(\x05\x12\x14\n\x0cleader_count\x18\n \x01(\x05\x12\x1a\n\rcontroller_id\x18\x0b \x01(\x05H\x00\x88\x01\x01\x12\x17\n\x0fmetadata_offset\x18\x0c \x01(\x03\x12\x0b\n\x03pid\x18\r \x01(\x03\x12\x13\n\x0b\x63pu_time_ms\x18\x0e \x01(\x03\x12\x13\n\x0binterpreter\x18\x0f \x01(\t\x12!\n\x14\x64isk_available_bytes\x18\x10 \x01(\x03H\x01\x88\x01\x01\x12\x16\n\x0estop_announced\x18\x11 \x01(\x08\x12,\n\x08warnings\x18\x12 \x03(\x0b\x32\x1a.logcluster.v1.NodeWarningB\x10\n\x0e_controller_idB\x17\n\x15_disk_available_bytes\";\n\x0bNodeWarning\x12\r\n\x05\x63heck\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0c\n\x04hint\x18\x03 \x01(\t*}\n\x0b\x42rokerState\x12\x1c\n\x18\x42ROKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n\x13\x42ROKER_STATE_FENCED\x10\x01\x12\x17\n\x13\x42ROKER_STATE_ACTIVE\x10\x02\x12\x1e\n\x1a\x42ROKER_STATE_SHUTTING_DOWN\x10\x03\x32\xa2\x02\n\x0fMetadataService\x12T\n\x0bGetMetadata\x12!.logcluster.v1.GetMetadataRequest\x1a\".logcluster.v1.GetMetadataResponse\x12]\n\x0e\x44\x65scribeQuorum\x12$.logcluster.v1.DescribeQuorumRequest\x1a%.logcluster.v1.DescribeQuorumResponse\x12Z\n\rGetNodeStatus\x12#.logcluster.v1.GetNodeStatusRequest\x1a$.logcluster.v1.GetNodeStatusResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1clogcluster/v1/metadata.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\"\x85\x01\n\x12GetMetadataRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\x12\n\nall_topics\x18\x02 \x01(\x08\x12\x18\n\x10include_internal\x18\x03 \x01(\x08\x12\x31\n\x0clost_leaders\x18\x04 \x03(\x0b\x32\x1b.logcluster.v1.TopicLeaders\"n\n\x0cTopicLeaders\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x12\n\npartitions\x18\x03 \x03(\x05\x12\x15\n\rleader_epochs\x18\x04 \x03(\x05\x12\x12\n\nleader_ids\x18\x05 \x03(\x05\"\xfd\x01\n\x13GetMetadataResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x1a\n\rcontroller_id\x18\x02 \x01(\x05H\x00\x88\x01\x01\x12\x17\n\x0fmetadata_offset\x18\x03 \x01(\x03\x12&\n\x07\x62rokers\x18\x04 \x03(\x0b\x32\x15.logcluster.v1.Broker\x12$\n\x06topics\x18\x05 \x03(\x0b\x32\x14.logcluster.v1.Topic\x12,\n\x07leaders\x18\x06 \x03(\x0b\x32\x1b.logcluster.v1.TopicLeaders\x12\x0f\n\x07time_ms\x18\x07 \x01(\x03\x42\x10\n\x0e_controller_id\"\xda\x02\n\x06\x42roker\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\tgrpc_port\x18\x03 \x01(\x05\x12\x11\n\tlane_port\x18\x04 \x01(\x05\x12\x11\n\thttp_port\x18\x05 \x01(\x05\x12\x0c\n\x04rack\x18\x06 \x01(\t\x12\x14\n\x0c\x62roker_epoch\x18\x07 \x01(\x03\x12)\n\x05state\x18\x08 \x01(\x0e\x32\x1a.logcluster.v1.BrokerState\x12\x11\n\tdisk_full\x18\t \x01(\x08\x12\x12\n\nkafka_port\x18\n \x01(\x05\x12\x0f\n\x07machine\x18\x0b \x01(\t\x12\x17\n\x0f\x64\x65\x63ommissioning\x18\x0c \x01(\x08\x12\x30\n\x08\x65xternal\x18\r \x01(\x0b\x32\x1e.logcluster.v1.ExternalAddress\x12\x13\n\x0bis_external\x18\x0e \x01(\x08\x12\x0f\n\x07gateway\x18\x0f \x01(\x08\"Y\n\x0f\x45xternalAddress\x12\x0c\n\x04host\x18\x01 \x01(\t\x12\x11\n\tgrpc_port\x18\x02 \x01(\x05\x12\x11\n\tlane_port\x18\x03 \x01(\x05\x12\x12\n\nkafka_port\x18\x04 \x01(\x05\"\xb5\x01\n\x05Topic\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x10\n\x08internal\x18\x03 \x01(\x08\x12,\n\npartitions\x18\x04 \x03(\x0b\x32\x18.logcluster.v1.Partition\x12)\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x11\n\tread_only\x18\x06 \x01(\x08\x12\x0e\n\x06tiered\x18\x07 \x01(\x08\"\x87\x02\n\tPartition\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x16\n\tleader_id\x18\x02 \x01(\x05H\x00\x88\x01\x01\x12\x14\n\x0cleader_epoch\x18\x03 \x01(\x05\x12\x17\n\x0fpartition_epoch\x18\x04 \x01(\x05\x12\x10\n\x08replicas\x18\x05 \x03(\x05\x12\x18\n\x10in_sync_replicas\x18\x06 \x03(\x05\x12 \n\x18\x65ligible_leader_replicas\x18\x07 \x03(\x05\x12\x18\n\x10offline_replicas\x18\x08 \x03(\x05\x12*\n\x04move\x18\t \x01(\x0b\x32\x1c.logcluster.v1.PartitionMoveB\x0c\n\n_leader_id\"d\n\rPartitionMove\x12\x10\n\x08original\x18\x01 \x03(\x05\x12\x0e\n\x06target\x18\x02 \x03(\x05\x12!\n\x19throttle_bytes_per_second\x18\x03 \x01(\x03\x12\x0e\n\x06origin\x18\x04 \x01(\t\"\x17\n\x15\x44\x65scribeQuorumRequest\"\xbb\x01\n\x16\x44\x65scribeQuorumResponse\x12\x16\n\tleader_id\x18\x01 \x01(\x05H\x00\x88\x01\x01\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x03 \x01(\x03\x12*\n\x06voters\x18\x04 \x03(\x0b\x32\x1a.logcluster.v1.QuorumVoter\x12+\n\x07joining\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.QuorumVoterB\x0c\n\n_leader_id\"\xaa\x01\n\x0bQuorumVoter\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\x0c\x12\x0c\n\x04host\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\x12\x13\n\x0bmatch_index\x18\x05 \x01(\x03\x12\x1c\n\x0flast_contact_ms\x18\x06 \x01(\x03H\x00\x88\x01\x01\x12\x11\n\tdisk_lost\x18\x07 \x01(\x08\x42\x12\n\x10_last_contact_ms\"\x16\n\x14GetNodeStatusRequest\"\xdb\x03\n\x15GetNodeStatusResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\r\n\x05ready\x18\x04 \x01(\x08\x12\x0f\n\x07reasons\x18\x05 \x03(\t\x12\x0f\n\x07version\x18\x06 \x01(\t\x12\x11\n\tuptime_ms\x18\x07 \x01(\x03\x12\x1b\n\x13resident_size_bytes\x18\x08 \x01(\x03\x12\x17\n\x0fpartition_count\x18\t \x01(\x05\x12\x14\n\x0cleader_count\x18\n \x01(\x05\x12\x1a\n\rcontroller_id\x18\x0b \x01(\x05H\x00\x88\x01\x01\x12\x17\n\x0fmetadata_offset\x18\x0c \x01(\x03\x12\x0b\n\x03pid\x18\r \x01(\x03\x12\x13\n\x0b\x63pu_time_ms\x18\x0e \x01(\x03\x12\x13\n\x0binterpreter\x18\x0f \x01(\t\x12!\n\x14\x64isk_available_bytes\x18\x10 \x01(\x03H\x01\x88\x01\x01\x12\x16\n\x0estop_announced\x18\x11 \x01(\x08\x12,\n\x08warnings\x18\x12 \x03(\x0b\x32\x1a.logcluster.v1.NodeWarningB\x10\n\x0e_controller_idB\x17\n\x15_disk_available_bytes\";\n\x0bNodeWarning\x12\r\n\x05\x63heck\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0c\n\x04hint\x18\x03 \x01(\t*}\n\x0b\x42rokerState\x12\x1c\n\x18\x42ROKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n\x13\x42ROKER_STATE_FENCED\x10\x01\x12\x17\n\x13\x42ROKER_STATE_ACTIVE\x10\x02\x12\x1e\n\x1a\x42ROKER_STATE_SHUTTING_DOWN\x10\x03\x32\xa2\x02\n\x0fMetadataService\x12T\n\x0bGetMetadata\x12!.logcluster.v1.GetMetadataRequest\x1a\".logcluster.v1.GetMetadataResponse\x12]\n\x0e\x44\x65scribeQuorum\x12$.logcluster.v1.DescribeQuorumRequest\x1a%.logcluster.v1.DescribeQuorumResponse\x12Z\n\rGetNodeStatus\x12#.logcluster.v1.GetNodeStatusRequest\x1a$.logcluster.v1.GetNodeStatusResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.v1.metadata_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_BROKERSTATE']._serialized_start=2505
-  _globals['_BROKERSTATE']._serialized_end=2630
+  _globals['_BROKERSTATE']._serialized_start=2522
+  _globals['_BROKERSTATE']._serialized_end=2647
   _globals['_GETMETADATAREQUEST']._serialized_start=76
   _globals['_GETMETADATAREQUEST']._serialized_end=209
   _globals['_TOPICLEADERS']._serialized_start=211
   _globals['_TOPICLEADERS']._serialized_end=321
   _globals['_GETMETADATARESPONSE']._serialized_start=324
-  _globals['_GETMETADATARESPONSE']._serialized_end=560
-  _globals['_BROKER']._serialized_start=563
-  _globals['_BROKER']._serialized_end=909
-  _globals['_EXTERNALADDRESS']._serialized_start=911
-  _globals['_EXTERNALADDRESS']._serialized_end=1000
-  _globals['_TOPIC']._serialized_start=1003
-  _globals['_TOPIC']._serialized_end=1184
-  _globals['_PARTITION']._serialized_start=1187
-  _globals['_PARTITION']._serialized_end=1450
-  _globals['_PARTITIONMOVE']._serialized_start=1452
-  _globals['_PARTITIONMOVE']._serialized_end=1552
-  _globals['_DESCRIBEQUORUMREQUEST']._serialized_start=1554
-  _globals['_DESCRIBEQUORUMREQUEST']._serialized_end=1577
-  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_start=1580
-  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_end=1767
-  _globals['_QUORUMVOTER']._serialized_start=1770
-  _globals['_QUORUMVOTER']._serialized_end=1940
-  _globals['_GETNODESTATUSREQUEST']._serialized_start=1942
-  _globals['_GETNODESTATUSREQUEST']._serialized_end=1964
-  _globals['_GETNODESTATUSRESPONSE']._serialized_start=1967
-  _globals['_GETNODESTATUSRESPONSE']._serialized_end=2442
-  _globals['_NODEWARNING']._serialized_start=2444
-  _globals['_NODEWARNING']._serialized_end=2503
-  _globals['_METADATASERVICE']._serialized_start=2633
-  _globals['_METADATASERVICE']._serialized_end=2923
+  _globals['_GETMETADATARESPONSE']._serialized_end=577
+  _globals['_BROKER']._serialized_start=580
+  _globals['_BROKER']._serialized_end=926
+  _globals['_EXTERNALADDRESS']._serialized_start=928
+  _globals['_EXTERNALADDRESS']._serialized_end=1017
+  _globals['_TOPIC']._serialized_start=1020
+  _globals['_TOPIC']._serialized_end=1201
+  _globals['_PARTITION']._serialized_start=1204
+  _globals['_PARTITION']._serialized_end=1467
+  _globals['_PARTITIONMOVE']._serialized_start=1469
+  _globals['_PARTITIONMOVE']._serialized_end=1569
+  _globals['_DESCRIBEQUORUMREQUEST']._serialized_start=1571
+  _globals['_DESCRIBEQUORUMREQUEST']._serialized_end=1594
+  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_start=1597
+  _globals['_DESCRIBEQUORUMRESPONSE']._serialized_end=1784
+  _globals['_QUORUMVOTER']._serialized_start=1787
+  _globals['_QUORUMVOTER']._serialized_end=1957
+  _globals['_GETNODESTATUSREQUEST']._serialized_start=1959
+  _globals['_GETNODESTATUSREQUEST']._serialized_end=1981
+  _globals['_GETNODESTATUSRESPONSE']._serialized_start=1984
+  _globals['_GETNODESTATUSRESPONSE']._serialized_end=2459
+  _globals['_NODEWARNING']._serialized_start=2461
+  _globals['_NODEWARNING']._serialized_end=2520
+  _globals['_METADATASERVICE']._serialized_start=2650
+  _globals['_METADATASERVICE']._serialized_end=2940
 # @@protoc_insertion_point(module_scope)

@@ -130,12 +130,17 @@ class GetMetadataResponse(_message.Message):
     BROKERS_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     LEADERS_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     controller_id: _builtins.int
     """Absent while there is no active controller."""
     metadata_offset: _builtins.int
     """The version of this metadata. A response with a lower offset is older, even if it arrives
     later.
+    """
+    time_ms: _builtins.int
+    """The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it, and
+    before 0.14.0.
     """
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Broker]: ...
@@ -154,10 +159,11 @@ class GetMetadataResponse(_message.Message):
         brokers: _abc.Iterable[Global___Broker] | None = ...,
         topics: _abc.Iterable[Global___Topic] | None = ...,
         leaders: _abc.Iterable[Global___TopicLeaders] | None = ...,
+        time_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "controller_id", b"controller_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "leaders", b"leaders", "metadata_offset", b"metadata_offset", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "leaders", b"leaders", "metadata_offset", b"metadata_offset", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
