@@ -96,6 +96,15 @@ async def _subscriber_is_paused(stage: Stage) -> None:
     stage.expect(bool(reader.received(Kind.PUBLISH)), "script-session-lost", "a pause cost a subscriber its messages")
 
 
+async def _subscribes_right_after_retained(stage: Stage) -> None:
+    shard = await _shard_leader(stage)
+    reader, writer = await _Connection(stage, "reader").open(shard), await _Connection(stage, "writer").open(shard)
+    await writer.ask(_CODEC.publish(Content(0, b"door", b"open", 1, retain=True), 1, is_repeat=False), Kind.PUBACK)
+    await reader.ask(_CODEC.subscribe(1, b"door", 1, 1), Kind.SUBACK)
+    await stage.sleep(LAG_MS)
+    stage.expect(bool(reader.received(Kind.PUBLISH)), "mqtt-retained-stale", "the retained message was not found")
+
+
 async def _successor_overtakes(stage: Stage) -> None:
     async def read(client: Client) -> list[bytes | None]:
         async with client.consumer(LOG_TOPIC, partitions=[far], start="earliest", until="end") as consumer:
@@ -144,5 +153,15 @@ SCENARIOS: Final = (
                 "max(newest.values(), key=lambda staged: staged.number).waiters.append(lambda _: effect())",
             )
         ),
+    ),
+    Scenario(
+        name="mqtt-retained-just-published",
+        title="A new subscription misses a retained message that has not reached the state store",
+        source="a client that subscribes just after another has published",
+        safeguard="a search for retained messages includes those that have not reached the state store",
+        ablation="mqtt-retained-before-store",
+        expected=frozenset({"mqtt-retained-stale"}),
+        play=_subscribes_right_after_retained,
+        options=_OPTIONS,
     ),
 )

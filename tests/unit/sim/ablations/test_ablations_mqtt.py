@@ -5,7 +5,10 @@ from __future__ import annotations
 from functools import partial
 
 import pytest
+from support.sim import ablations_support
 from support.sim.ablated_seeds import proves_in_seeds
+
+from logcluster.sim.scenarios import SCENARIOS
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -57,4 +60,5 @@ def test_a_subscription_that_starts_early_gets_old_messages() -> None:
 
 
 def test_the_store_alone_gives_an_old_retained_message() -> None:
-    proves("mqtt-retained-before-store")
+    scenario = SCENARIOS["mqtt-retained-just-published"]
+    ablations_support.proves("mqtt-retained-before-store", lambda: not scenario.run(ablated=False))
