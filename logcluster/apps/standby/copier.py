@@ -213,7 +213,7 @@ class Copier:
 
     async def _cut(self, state: _State) -> SourceCut:
         clock, head = self._context.clock, self._journal.head
-        started_ms = clock.monotonic_ms()
+        started_ms, self._journal.failure = clock.monotonic_ms(), None
         try:
             async with state.writes:
                 cut = await self._source.cut(state.write)
@@ -221,6 +221,8 @@ class Copier:
             if cut.cluster_id == head.source_id:
                 await self._confirm_deletions(cut)
         except LogClusterError as error:
+            if self._journal.failure is not None:
+                raise  # a new copier finds out where the standby's logs end
             await self._journal.write()  # raises if the standby was the cause
             raise SourceFailed(error) from error
         if cut.cluster_id != head.source_id:

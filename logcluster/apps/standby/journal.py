@@ -153,10 +153,12 @@ class Journal:
 
     Attributes:
         head: the newest head that is known to be committed.
+        failure: the error of a blob's write, until the caller clears it.
     """
 
     def __init__(self, client: Client, heads: Producer[Any, Any], blobs: Producer[Any, Any], head: Head) -> None:
         self.head = head
+        self.failure: LogClusterError | None = None
         self._client = client
         self._context = client._open()
         self._heads = heads
@@ -214,7 +216,12 @@ class Journal:
 
     async def _send(self, chunk: bytes) -> int:
         self._written_bytes += len(chunk)
-        return (await self._blobs.send(STANDBY_JOURNAL_TOPIC, chunk, partition=BLOBS)).offset
+        try:
+            return (await self._blobs.send(STANDBY_JOURNAL_TOPIC, chunk, partition=BLOBS)).offset
+        except LogClusterError as error:
+            self.failure = error
+            self._chunks.clear()  # the standby may have returned from an old copy, without them
+            raise
 
     def read(self, blob: Blob) -> AsyncIterator[bytes]:
         """Yield the bytes of a blob."""

@@ -232,11 +232,21 @@ class _Promoter:
             await for_each(partitions, open_log, count_max=OPENS_MAX)
             await apply_seal(self._journal, self._seal, logs)
             await requests.drain()
+            self._note_short(logs)
             await for_each(sorted(logs), lambda key: self._end_transactions(logs[key], state), count_max=OPENS_MAX)
         await self._journal.write()
         if sealed:
             await self._clear_state()
             await self._import_state(state, sealed)
+
+    def _note_short(self, logs: Mapping[LogKey, StandbyLog]) -> None:
+        for (topic_id, index), log in sorted(logs.items()):
+            marks = self._seal.marks.get(topic_id, ())
+            if index < len(marks) and log.end_offset < marks[index].end_offset:
+                self._warnings.append(
+                    f"{log.leader} lacks the records from offset {log.end_offset} to {marks[index].end_offset - 1}, "
+                    "which this cluster had copied and has since lost"
+                )
 
     def _note_incomplete(self, topics: Mapping[str, Existing]) -> None:
         links = self._journal.head.links

@@ -1,12 +1,14 @@
 """Planned and forced promotions of a simulated standby."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 from support.sim.backups import send
 from support.sim.standby_pair import play
 
 from logcluster.apps.standby import copier, journal, promoting
+from logcluster.client.producer import Producer
 from logcluster.model import errors
 from logcluster.sim.standby.traps import Trap, Traps
 
@@ -341,5 +343,41 @@ def test_a_copy_that_is_longer_than_its_source_has_diverged(extra):
         await west.admin.alter_topic("a", {"standby.source": "east"})
         with pytest.raises(errors.StandbyDiverged):
             await west.follow_once(east)
+
+    play(script)
+
+
+def test_a_failed_write_of_a_blob_is_not_blamed_on_the_source(monkeypatch):
+    send_record, failures = Producer.send, []
+
+    def fail_once(producer, *arguments, **options):
+        if options.get("partition") == journal.BLOBS and not failures:
+            failures.append(errors.OutOfOrderSequenceNumber("the log is shorter than it was"))
+            raise failures[0]
+        return send_record(producer, *arguments, **options)
+
+    async def script(primary, standby):
+        await primary.admin.create_topic("t", partitions=1)
+        async with standby.following(primary):
+            monkeypatch.setattr(Producer, "send", fail_once)
+            with mock.patch.object(copier.Copier, "close", autospec=True, side_effect=copier.Copier.close) as close:
+                await primary.admin.alter_group_config("g", {"queue.end.action": "drop"})
+                await standby.caught_up()
+            assert (len(failures), close.call_count) == (1, 1)
+
+    play(script)
+
+
+def test_a_promotion_reports_a_log_that_ends_before_its_sealed_mark():
+    async def script(primary, standby):
+        await primary.admin.create_topic("t", partitions=1)
+        await send(primary.client, "t", [b"kept"])
+        await standby.follow_once(primary)
+        async with journal.claim_journal(standby.client, lambda head: head) as claimed:
+            seal = claimed.head.seal
+            marks = {topic_id: (mark._replace(end_offset=3),) for topic_id, (mark,) in seal.marks.items()}
+            await claimed.write(seal=seal._replace(marks=marks))
+        (warning,) = (await standby.promote()).warnings
+        assert warning.startswith("t-0 lacks the records from offset 1 to 2")
 
     play(script)
