@@ -23,11 +23,13 @@ class Reading(NamedTuple):
     Attributes:
         machine: nodes on one machine share a clock, so they have one vote.
         cluster_offset_ms: the node's cluster time, if it has established one.
+        is_confirmed: see `ClusterTime`.
     """
 
     machine: str
     wall_offset_ms: int
     cluster_offset_ms: int | None = None
+    is_confirmed: bool = False
 
 
 class _Jump(NamedTuple):
@@ -51,7 +53,7 @@ class ClusterTime:
         offset_ms: the cluster time minus the monotonic time.
         gap: the times that have passed since the node last ran only if its clock is right. Data that expires at such
             a time is kept. It is `NO_GAP` once the time is established.
-        is_confirmed: whether a majority of the machines agreed in the last comparison.
+        is_confirmed: whether a majority of the machines has agreed with this time, and one of them still does.
     """
 
     def __init__(self, offset_ms: int, *, now_ms: int, grace_ms: int) -> None:
@@ -107,7 +109,11 @@ class ClusterTime:
         """
         own_offset_ms, clocks = own.wall_offset_ms, _clock_per_machine([own, *peers])
         chosen = _majority(clocks)
-        self.is_confirmed = chosen is not None
+        confirmed = [
+            peer.cluster_offset_ms for peer in peers if peer.is_confirmed and peer.cluster_offset_ms is not None
+        ]
+        confirmed += [self.offset_ms] if self.is_confirmed else []
+        has_majority = chosen is not None
         has_witness = any(peer.machine != own.machine or peer.cluster_offset_ms is not None for peer in peers)
         if chosen is None and not self.is_established and has_witness:
             chosen = _first_time(clocks, peers)
@@ -115,6 +121,8 @@ class ClusterTime:
             chosen = self._unconfirmed(now_ms, clocks, may_jump=len(peers) >= silent_count)
         if chosen is not None:
             self._set(now_ms, own_offset_ms if agree(own_offset_ms, chosen) else chosen)
+        is_continued = all(any(agree(one, self.offset_ms) for one in some) for some in (confirmed, clocks))
+        self.is_confirmed = has_majority or is_continued
         is_plausible = not self._has_jumped_at_start and (bool(peers or old_count) or not silent_count)
         wait_ms = self._grace_ms if silent_count else min(self._grace_ms, GRACE_MS_MIN)  # NTP acts soon after a boot
         has_waited = now_ms - self._started_ms >= wait_ms and self._jump is None

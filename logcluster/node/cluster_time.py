@@ -99,6 +99,7 @@ class ClusterTimeKeeper(Component):
             machine=self._machine_name,
             wall_ms=clock.machine.now_ms(),
             cluster_ms=clock.now_ms() if is_established else None,
+            is_confirmed=clock.time.is_confirmed,
         )
 
     def add_metrics(self, metrics: NodeMetrics) -> None:

@@ -159,3 +159,17 @@ def test_the_clock_of_a_client_does_not_expire_records(producer_ms, consumer_ms)
             assert [record.value async for record in records] == [b"live"]
 
     backups.play(script)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_one_wrong_clock_does_not_stamp_while_the_third_machine_is_down(restarts):
+    async def script(stage):
+        await stage.sleep(1_500)
+        stage.crash(2, *[1] * restarts)
+        stage.machine(1).clock.skew_ms = 720 * HOUR_MS
+        await stage.running(1)
+        await stage.wait_until(lambda: stage.machine(1).is_active, "the broker is active")
+        await stage.sleep(11_000)
+        assert all(abs(stamp_error_ms(stage, node)) < 10 for node in (0, 1))
+
+    play(script)

@@ -98,7 +98,7 @@ class ClockComparison:
             clocks = response.clocks
             offset_of = partial(clock.time.offset_of, sent_ms=sent_ms, received_ms=clock.monotonic_ms())
             cluster_offset_ms = offset_of(clocks.cluster_ms) if clocks.HasField("cluster_ms") else None
-            readings.append(Reading(clocks.machine, offset_of(clocks.wall_ms), cluster_offset_ms))
+            readings.append(Reading(clocks.machine, offset_of(clocks.wall_ms), cluster_offset_ms, clocks.is_confirmed))
         return True
 
     def _count_sleep(self) -> None:

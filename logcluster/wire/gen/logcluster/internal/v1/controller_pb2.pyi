@@ -106,21 +106,25 @@ class NodeClocks(_message.Message):
     MACHINE_FIELD_NUMBER: _builtins.int
     WALL_MS_FIELD_NUMBER: _builtins.int
     CLUSTER_MS_FIELD_NUMBER: _builtins.int
+    IS_CONFIRMED_FIELD_NUMBER: _builtins.int
     machine: _builtins.str
     """Nodes with the same name share one wall clock."""
     wall_ms: _builtins.int
     cluster_ms: _builtins.int
     """The cluster time. Absent until the node has compared its clock with others."""
+    is_confirmed: _builtins.bool
+    """Whether a majority of the machines has agreed with `cluster_ms`."""
     def __init__(
         self,
         *,
         machine: _builtins.str = ...,
         wall_ms: _builtins.int = ...,
         cluster_ms: _builtins.int | None = ...,
+        is_confirmed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms", "cluster_ms", b"cluster_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms", "cluster_ms", b"cluster_ms", "machine", b"machine", "wall_ms", b"wall_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms", "cluster_ms", b"cluster_ms", "is_confirmed", b"is_confirmed", "machine", b"machine", "wall_ms", b"wall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__cluster_ms: _TypeAlias = _typing.Literal["cluster_ms"]  # noqa: Y015
     _WhichOneofArgType__cluster_ms: _TypeAlias = _typing.Literal["_cluster_ms", b"_cluster_ms"]  # noqa: Y015
