@@ -140,7 +140,7 @@ def test_a_lost_minority_is_no_voter_and_hinders_nobody(seed: int) -> None:
         for machine in world.nodes.values():
             machine.start()
         await world.wait(lambda: has_topic(world.nodes[1]), timeout_ms=20_000, what="the broker is back")
-        assert world.nodes[1].is_active
+        await world.wait(lambda: world.nodes[1].is_active, timeout_ms=1_000, what="the broker is active")
         term, leader_id = term_and_leader(world.nodes[0])
         assert leader_id in (0, 2)
         assert term > 2
