@@ -358,8 +358,10 @@ def test_a_consumer_leaves_a_follower_that_cannot_serve_it_and_returns_later(fau
         await scene.read()
         assert await scene.deliver() == "follower"
         async for within_ms in fault(scene):
-            await scene.deliver(within_ms=within_ms)
-            assert await scene.deliver() == "leader"
+            server = await scene.deliver(within_ms=within_ms)
+            if fault is not damage:  # that replica follows again as soon as it has left the ISR
+                server = await scene.deliver()
+            assert server == "leader"
         await scene.return_to_follower()
 
     scene.play(script)
