@@ -94,6 +94,7 @@ def test_lists_stay_complete_through_restarts(brokers):
             node.start()
             await world.wait(lambda node=node: node.is_active, timeout_ms=20_000, what="the restart")
             await asyncio.sleep(0.5)
+        await asyncio.sleep(0.5)  # the watchers may still be backing off
         is_over = True
         assert min(await watchers) > 5
 

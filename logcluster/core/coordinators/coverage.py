@@ -43,6 +43,8 @@ def check_complete(coverages: Collection[Coverage], *, what: str, allow_partial:
     """
     if loading := sum(len(one.loading) for one in coverages):
         raise CoordinatorLoadInProgress(f"cannot list all {what}: new coordinators are loading {loading} partitions")
+    if not coverages and not allow_partial:
+        raise CoordinatorNotAvailable(f"cannot list all {what}: no broker is active")
     if not coverages or not all(one.topic for one in coverages):
         return
     newest = max(coverages, key=lambda one: one.partition_count)

@@ -40,3 +40,8 @@ def test_an_offline_partition_may_be_missing_only_from_a_partial_list():
 def test_a_partition_that_an_older_broker_loads_is_awaited():
     with pytest.raises(CoordinatorLoadInProgress):
         check_complete([covering(0, 1), Coverage(loading=(2,))], what="groups", allow_partial=True)
+
+
+def test_a_cluster_without_active_brokers_is_not_empty():
+    with pytest.raises(CoordinatorNotAvailable, match="no broker is active"):
+        check_complete([], what="groups")
