@@ -185,6 +185,9 @@ class Follower:
         failed_ms: int | None = None
         logged, quiet_until_ms = "", 0
         while True:
+            if self._journal.was_rolled_back:  # a new copier finds out where the logs end now
+                self._journal.was_rolled_back = False
+                await self.stop_copying()
             self._copier = self._copier or Copier(self._client, self._source, self._journal, self._recopy)
             try:
                 topics = await self._copier.copy_cut()

@@ -154,11 +154,14 @@ class Journal:
     Attributes:
         head: the newest head that is known to be committed.
         failure: the error of a blob's write, until the caller clears it.
+        was_rolled_back: the standby has lost heads, and so perhaps records. The caller clears it.
     """
 
     def __init__(self, client: Client, heads: Producer[Any, Any], blobs: Producer[Any, Any], head: Head) -> None:
         self.head = head
         self.failure: LogClusterError | None = None
+        self.was_rolled_back = False
+        self._head_offset = -1
         self._client = client
         self._context = client._open()
         self._heads = heads
@@ -188,7 +191,10 @@ class Journal:
                     )
             except ProducerFenced as error:
                 raise StandbyFenced from error
-            self.head = head
+            if written.offset <= self._head_offset:
+                self.was_rolled_back = True
+                self._chunks.clear()
+            self.head, self._head_offset = head, written.offset
             self._head_count += 1
         if self._head_count % TRIM_EVERY == 0:
             await self._delete_before(HEADS, written.offset)

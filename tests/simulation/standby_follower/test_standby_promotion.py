@@ -381,3 +381,19 @@ def test_a_promotion_reports_a_log_that_ends_before_its_sealed_mark():
         assert warning.startswith("t-0 lacks the records from offset 1 to 2")
 
     play(script)
+
+
+def test_a_journal_that_has_lost_heads_restarts_the_copy():
+    async def script(primary, standby):
+        await primary.admin.create_topic("t", partitions=1)
+        with mock.patch.object(journal.Journal, "write", autospec=True, side_effect=journal.Journal.write) as write:
+            async with standby.following(primary):
+                with mock.patch.object(copier.Copier, "close", autospec=True, side_effect=copier.Copier.close) as close:
+                    await standby.caught_up()
+                    assert close.call_count == 0
+                    write.call_args.args[0]._head_offset += 100  # as after a rollback of the standby
+                    await standby.caught_up()
+                    await standby.caught_up()
+                    assert close.call_count == 1
+
+    play(script)
