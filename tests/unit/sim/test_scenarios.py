@@ -15,6 +15,7 @@ from logcluster.sim.scenarios.power import Loss
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.standby.book import ANOMALIES as COPY_ANOMALIES
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
+from logcluster.sim.workload.mqtt.book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 
 
@@ -223,5 +224,5 @@ def test_every_expected_name_can_be_found() -> None:
     for name, scenario in SCENARIOS.items():
         assert scenario.expected, name
         own = {found for found in scenario.expected if found.startswith("script-")}
-        of_workloads = {*GROUP_ANOMALIES, *ROUTING_ANOMALIES, *COPY_ANOMALIES, *BACKUP_ANOMALIES}
+        of_workloads = {*GROUP_ANOMALIES, *ROUTING_ANOMALIES, *COPY_ANOMALIES, *BACKUP_ANOMALIES, *MQTT_ANOMALIES}
         assert scenario.expected - own <= {*INVARIANTS, *rules(), *of_workloads, *of_stage}, name
