@@ -1,7 +1,6 @@
 """Backups and restores while the cluster deletes records and topics."""
 
 import asyncio
-from contextlib import suppress
 from itertools import count
 from types import SimpleNamespace
 
@@ -122,10 +121,12 @@ def test_a_backup_succeeds_while_queues_come_and_go():
     async def churn(world, client, prefix):
         async with client.producer() as producer:
             for number in count():
-                with suppress(errors.LogClusterError):
+                try:
                     queue = await client.admin.routing.declare_queue(NamedQueue(name=f"{prefix}-{number}"))
                     await producer.send(queue.topic, b"reply")
                     await client.admin.routing.delete_queue(queue.name)
+                except errors.LogClusterError:
+                    await world.sleep_ms(1)  # after a failed backup, the closed client fails without waiting
 
     async def script(world, client):
         await create_jobs(client)
@@ -138,6 +139,21 @@ def test_a_backup_succeeds_while_queues_come_and_go():
 
     play(script, brokers=3, link_delay_ms=(0.5, 10.0))
     assert restored(store)["jobs"] == JOBS
+
+
+@pytest.mark.medium
+def test_a_topic_that_is_deleted_after_the_cut_does_not_fail_the_backup(monkeypatch):
+    async def script(world, client):
+        async def delete_first(copies, earlier):
+            monkeypatch.undo()
+            await client.admin.delete_topic("jobs")
+            await copies.build_on(earlier)
+
+        await create_jobs(client)
+        monkeypatch.setattr("logcluster.apps.backup.topic_copies.TopicCopies.build_on", delete_first)
+        assert (await create_backup(client, MemoryStore())).topics == ("results",)
+
+    play(script)
 
 
 def test_excluded_topics_are_left_out_and_never_replace_a_whole_backup():

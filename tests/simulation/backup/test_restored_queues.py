@@ -139,3 +139,16 @@ def test_an_overdue_scheduled_record_keeps_its_time_to_live():
 
     play(source)
     play(target)
+
+
+@pytest.mark.medium
+def test_the_clock_of_the_restoring_machine_does_not_expire_messages(stores):
+    async def target(world, _):
+        await world.sleep_ms(2 * TTL_MS)
+        world.driver.clock.skew_ms = -3_600_000
+        async with world.connect(world.driver) as client:
+            await restore_backup(client, stores[0])
+            async with client.queue("amqp.retry", group="amqp.retry") as queue:
+                assert [one.value for one in await queue.read(1, timeout_ms=1_500)] == [b"job"]
+
+    play(target)

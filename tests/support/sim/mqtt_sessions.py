@@ -92,10 +92,12 @@ class Device:
 class MqttCluster(Relays):
     """`settings` are those of the `mqtt` section, unless they name another."""
 
-    def __init__(self, seed=1, **settings):
+    def __init__(self, seed=1, brokers=3, **settings):
         settings = {"partitions": 2, **settings}
         super().__init__(
-            seed, settings={key if "." in key else f"mqtt.{key}": value for key, value in settings.items()}
+            seed,
+            brokers=brokers,
+            settings={key if "." in key else f"mqtt.{key}": value for key, value in settings.items()},
         )
 
     def component(self, broker_id):
