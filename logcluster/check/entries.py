@@ -166,7 +166,8 @@ class KeyIndex:
     """Everything known about one partition. The offsets in `acked_at` were acknowledged with acks=all.
 
     `is_drained_committed` is set if a read_committed consumer drained it. `unstable_ns` is the longest time for which
-    the last stable offset did not advance while records were known to exist beyond it.
+    the last stable offset did not advance while records were known to exist beyond it. `drain_start` covers the
+    offsets below the log start that the final drain found.
     """
 
     key: str
@@ -184,6 +185,7 @@ class KeyIndex:
     overtaken: list[Write] = field(default_factory=list)
     stale_ends: list[StaleEnd] = field(default_factory=list)
     deletions: list[tuple[int, int]] = field(default_factory=list)
+    drain_start: Gap | None = None
     drained_by: Event | None = None
     drained_to: int = -1
     is_drained_committed: bool = False

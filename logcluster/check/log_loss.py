@@ -45,6 +45,7 @@ def check_loss(index: Index, findings: Findings) -> None:
             lost.update(_below_bound(key_index, lost))
         _report_lost(key_index, lost, findings, split)
         if not is_deleted:
+            _check_head(key_index, findings)
             _check_tail(index, key_index, lost, findings)
     findings.metrics["lost_split"] = split
 
@@ -125,6 +126,18 @@ def _places_among_producers(key_index: KeyIndex) -> dict[str, str]:
         first, last = read_numbers.get(write.invoke.client, [len(key_index.writes), -1])
         places[write.value] = "prefix" if number < first else "postfix" if number > last else "middle"
     return places
+
+
+def _check_head(key_index: KeyIndex, findings: Findings) -> None:
+    """A write that was read during the run is still lost if the log start has passed it without a reason."""
+    if (gap := key_index.drain_start) is None:
+        return
+    offsets = key_index.acked_offsets
+    for offset in offsets[bisect_left(offsets, key_index.deleted_below()) : bisect_left(offsets, gap.high)]:
+        write = key_index.acked_at[offset]
+        if write.is_promised and write.value in key_index.first_reader:
+            detail = f"value {write.value!r}, acknowledged at offset {offset}, is gone: the log starts at {gap.high}"
+            findings.add("lost-write", key_index.key, detail, [*write.events, gap.event.index], [offset, gap.high])
 
 
 def _check_tail(

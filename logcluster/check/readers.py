@@ -145,10 +145,12 @@ class Readers:
         if event.type == "ok" and isinstance(event.value, dict):
             for raw_key, wanted in event.value.items():
                 key = full_key(raw_key, event.meta)
-                self._index.key(key)
+                key_index = self._index.key(key)
                 offset = 0 if wanted in {"beginning", "earliest"} else wanted
                 if isinstance(offset, int) and offset >= 0:
                     held[key] = _Position(offset, event, "head")
+                    if event.meta.get("drain"):
+                        key_index.drain_start = Gap("head", -1, offset, event, event)
                 elif wanted is None and key in reader.positions:
                     held[key] = reader.positions[key]
                 else:

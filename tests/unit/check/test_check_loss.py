@@ -174,3 +174,11 @@ def test_two_polls_from_different_nodes_blame_no_node() -> None:
     assert made.names() == ["poll-skip"]
     made.poll((0, "a"), process="c3", node={KEY: 3}).poll((2, "c"), process="c3", node=3)
     assert made.names() == ["lost-on-node", "poll-skip"]
+
+
+def test_a_write_that_was_read_is_lost_if_it_is_deleted_without_a_request() -> None:
+    def history(requested_offset: int) -> HandMade:
+        made = HandMade().sends("a", "b", "c").poll((0, "a"), (1, "b"), (2, "c"))
+        return made.do("delete_records", {KEY: requested_offset}).do("assign", {KEY: 2}, drain=True)
+
+    assert [counts(history(offset)) for offset in range(3)] == [{"lost-write": 2}, {"lost-write": 1}, {}]
