@@ -157,6 +157,7 @@ def test_a_broker_that_wakes_up_forwards_no_deletion_setting_reset_or_commit():
         for request, error in (
             (lambda: change(CALLER, DeleteTopics(names=("orders",))), NotController),
             (lambda: change(CALLER, AlterTopicConfig(topic="orders", set_values={"retention.ms": "1"})), NotController),
+            (lambda: node.node.context.admin.delete_records(CALLER, "orders", 0, None), LeaderNotAvailable),
             (lambda: queues.delete("g", (), timeout_ms=1_000), CoordinatorNotAvailable),
             (lambda: scene.part(2, Groups).forwarder.commit(commit, timeout_ms=1_000), NotCoordinator),
         ):

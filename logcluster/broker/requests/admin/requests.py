@@ -37,7 +37,13 @@ from logcluster.core.metadata.group_config import keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidConfig, NotController, RequestTimedOut, UnknownTopicOrPartition
+from logcluster.model.errors import (
+    InvalidConfig,
+    LeaderNotAvailable,
+    NotController,
+    RequestTimedOut,
+    UnknownTopicOrPartition,
+)
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
@@ -236,6 +242,8 @@ class AdminRequests:
                     hint="set cleanup.policy to delete or compact,delete first",
                     topic=topic,
                 )
+            if before_offset is None and self.pauses is not None and self.pauses.is_recovering():
+                raise late_request(LeaderNotAvailable)
             return await self._replicas.delete_records(topic, partition, before_offset)
 
     async def _at_controller(
