@@ -51,6 +51,8 @@ class Publisher:
         self._fail = fail
         self._totals = context.listener.totals
         self._confirms: Confirms[Confirmation] = Confirms()
+        self._sole_queues: dict[Confirmation, NamedQueue] = {}
+        """For the unresolved writes that carry the only copy of a mandatory message."""
         self._uncommitted: list[tuple[Incoming, Message, Sequence[NamedQueue]]] = []
         self._uncommitted_bytes = 0
         self._is_closed = False
@@ -103,6 +105,8 @@ class Publisher:
             context.link.before_flush(self._send_confirms)
         elif len(queues) > 1:
             context.listener.turns.spend(COPY_COST * len(queues))
+        elif incoming.is_mandatory and self.is_confirming:
+            self._sole_queues[writes[0]] = queues[0]
         if wait_ms := session.published(incoming.size_bytes * (len(queues) or 1)):
             context.gate.throttle(wait_ms)
         return None if congested is None else session.room(congested)
@@ -124,7 +128,10 @@ class Publisher:
         if write not in self._confirms.writes:  # `stored` has been here first
             return
         error = ShuttingDown() if write.cancelled() else write.result()
-        self._confirms.resolve(write, is_stored=error is None)
+        # The relay confirms messages for a deleted queue. A mandatory one is nacked, as it is too late to return it.
+        queue = self._sole_queues.pop(write, None)
+        is_unroutable = queue is not None and self._context.session.is_deleted(queue)
+        self._confirms.resolve(write, is_stored=error is None and not is_unroutable)
         if isinstance(error, DiskFull):
             self._context.gate.disk_was_full()
         is_dropped = isinstance(error, QueueFull) and not self.is_transactional  # silently, as in RabbitMQ

@@ -107,6 +107,13 @@ class Consuming(Protocol):
     async def await_transactions(self, queue: NamedQueue, *, refusal: str) -> None:
         """Wait until `count` includes every message that is confirmed now. Raises PreconditionFailed after a while."""
 
+    async def delete_if(self, queue: NamedQueue, *, empty: bool, unused: bool) -> None:
+        """Have the leader check a queue and delete it in one step. Raises `PreconditionFailed`.
+
+        The caller must also delete the queue from the catalog: this does nothing for a light queue, on a standby, or
+        if the leader runs release 0.13.0.
+        """
+
     async def purge(self, queue: NamedQueue) -> int:
         """Remove the ready messages, and return their number."""
 

@@ -193,6 +193,11 @@ class BrokerRelay:
         if queue.owner is None:
             await self._durable.await_transactions(queue, refusal=refusal)
 
+    async def delete_if(self, queue: NamedQueue, *, empty: bool, unused: bool) -> None:
+        """See `Consuming.delete_if`."""
+        if queue.owner is None:
+            await self._durable.delete_if(queue, empty=empty, unused=unused)
+
     async def purge(self, queue: NamedQueue) -> int:
         """See `Consuming.purge`."""
         if queue.owner is None:

@@ -73,6 +73,7 @@ class Leadership(Role[int]):
         "guard",
         "is_over",
         "machines",
+        "pending_deletion_count",
         "replica",
         "state",
         "subscriptions",
@@ -93,6 +94,8 @@ class Leadership(Role[int]):
         """By follower id."""
         self.machines: list[StateMachine] = []
         self.guard: AppendGuard | None = None
+        self.pending_deletion_count = 0
+        """The deletions of the topic that rely on its being empty. Nothing is appended while there is one."""
         self.tier: LeaderTier | None = None
         self._start_committed: Signal | None = None
         self.transactions = LedTransactions(self)
@@ -246,6 +249,8 @@ class Leadership(Role[int]):
         """
         try:
             self.replica.check_writable()
+            if self.pending_deletion_count:
+                raise self._being_deleted()
             self._take_room(0)
             if acks_all:
                 self.state.check_can_commit()
@@ -256,6 +261,9 @@ class Leadership(Role[int]):
     def _over(self) -> NotLeaderOrFollower:
         return NotLeaderOrFollower("the leader has changed", topic=self.replica.topic, partition=self.replica.index)
 
+    def _being_deleted(self) -> LeaderNotAvailable:
+        return LeaderNotAvailable("the queue is being deleted", topic=self.replica.topic, partition=self.replica.index)
+
     def _write_accepted(self, batches: Sequence[NewBatch], *, acks_all: bool) -> Sequence[Appended | LogClusterError]:
         """Write what its producers may append, if there is room for it and, with `acks_all`, a way to commit it."""
         if not batches:
@@ -265,6 +273,8 @@ class Leadership(Role[int]):
             if self.is_over:
                 raise self._over()
             replica.check_writable()
+            if self.pending_deletion_count:
+                raise self._being_deleted()
             self._take_room(sum([len(batch) for batch, _ in batches]))
             if acks_all and (state.has_full_member or state.is_under_min):
                 state.check_can_commit()

@@ -250,6 +250,8 @@ class RoutingSession:
         if queue.owner is None:
             self._environment.quotas.changing(self.caller, 1)
         with self._audited("delete_named_queue", name, is_skipped=queue.owner is not None, messages=counts.ready_count):
+            if if_empty or if_unused:  # the counts may be outdated already
+                await self._relay.delete_if(queue, empty=if_empty, unused=if_unused)
             await self._catalog.delete_queue(queue, self.owner)
         return counts.ready_count
 
@@ -353,6 +355,10 @@ class RoutingSession:
                 refused.set_result(error)
                 return refused
         return self._relay.publish(queue, message)
+
+    def is_deleted(self, queue: NamedQueue) -> bool:
+        """Whether a durable queue that `route` returned has been deleted since."""
+        return queue.topic_id is not None and self._catalog.view.queue_of_topic(queue.topic_id) is None
 
     def is_congested(self, queue: NamedQueue) -> bool:
         """Whether the listener must wait for `room` before it publishes more to this queue."""

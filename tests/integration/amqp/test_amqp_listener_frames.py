@@ -6,6 +6,7 @@ import asyncio
 import gc
 import socket
 import struct
+import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -16,6 +17,7 @@ from logcluster.api.amqp.consumers import Consumers
 from logcluster.api.amqp.deliveries import Deliveries, Source
 from logcluster.api.amqp.methods import Basic, Channel, Confirm, Connection, Queue, Tx, encode
 from logcluster.api.amqp.unsettled import Unsettled
+from logcluster.broker.relay import publishing
 from logcluster.core.amqp.frames import BODY, HEADER, HEARTBEAT, METHOD, PROTOCOL_HEADER, content_frames, frame
 from logcluster.core.amqp.tables import encode_table
 from logcluster.model.routing.messages import Delivered
@@ -338,3 +340,18 @@ def test_a_publisher_that_does_not_read_its_returns_is_not_read(client: AmqpSock
             client.socket.sendall(returned)
             count += 1
     assert count < 2_000
+
+
+@pytest.mark.parametrize(("is_mandatory", "confirm"), [(True, Basic.Nack), (False, Basic.Ack)])
+def test_a_mandatory_message_is_not_confirmed_if_its_queue_is_deleted_first(
+    url: str, client: AmqpSocket, monkeypatch: pytest.MonkeyPatch, is_mandatory: bool, confirm: type
+) -> None:
+    is_routed = threading.Event()
+    monkeypatch.setattr(publishing.Publisher, "_send", lambda *_: is_routed.set())
+    client.call(Queue.Declare, queue="going")
+    client.call(Confirm.Select)
+    client.socket.sendall(encode(1, Basic.Publish, routing_key="going", mandatory=is_mandatory) + header(0))
+    assert is_routed.wait(60)
+    with amqp_socket(url) as other:
+        other.open().call(Queue.Delete, queue="going", if_empty=True)
+    assert type(client.method()) is confirm

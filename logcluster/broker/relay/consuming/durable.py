@@ -123,6 +123,15 @@ class DurableConsuming:
         if not standby_source_of(self._topic(queue)):
             await await_transactions(offsets, self._environment.clock, refusal=refusal)
 
+    async def delete_if(self, queue: NamedQueue, *, empty: bool, unused: bool) -> None:
+        """See `Consuming.delete_if`."""
+        if not standby_source_of(self._topic(queue)):
+            attachment = self._attachment(queue)
+            request = attachment.request(Operation(kind=Operation.KIND_DELETE, if_empty=empty, if_unused=unused))
+            request.is_late = self._environment.pauses.watch()
+            with contextlib.suppress(QueueNotFound):
+                await attachment.call(request)
+
     async def purge(self, queue: NamedQueue) -> int:
         """See `Consuming.purge`."""
         check_writable(self._topic(queue))

@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, NoReturn
 
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
+from logcluster.broker.relay.consuming.deletion import delete_as_leader
 from logcluster.broker.relay.consuming.dispatch import Dispatch
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.consuming.lifetimes import RETRY_MS, WORKER_CHECK_MS, Lifetimes
@@ -21,7 +22,7 @@ from logcluster.broker.relay.consuming.stock import Stock
 from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, QueueNotFound
+from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, PreconditionFailed, QueueNotFound
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey
@@ -41,7 +42,7 @@ LETTERS_WAIT_MS: Final = 2_000
 LETTERS_PAUSE_MS: Final = 10
 _DETACH: Final = Operation(kind=Operation.KIND_DETACH)
 _NEED_AN_ANSWER: Final = frozenset(
-    {Operation.KIND_CONSUME, Operation.KIND_GET, Operation.KIND_COUNT, Operation.KIND_PURGE}
+    {Operation.KIND_CONSUME, Operation.KIND_GET, Operation.KIND_COUNT, Operation.KIND_PURGE, Operation.KIND_DELETE}
 )
 
 
@@ -341,7 +342,9 @@ class ServedQueue:
         if kind == Operation.KIND_GET or operation.is_use:
             self._lifetimes.use(self.topic_id)
         try:
-            if dispatch is None:
+            if kind == Operation.KIND_DELETE:
+                await self._delete_on_request(if_empty=operation.if_empty, if_unused=operation.if_unused)
+            elif dispatch is None:
                 await self._count(subscriber, operation)
             elif kind == Operation.KIND_GET:
                 await dispatch.stock.until(lambda: self._last_give_back is None)
@@ -482,6 +485,26 @@ class ServedQueue:
         key = QueuePartitionKey(self._queue.topic, self.topic_id, 0)
         progress = await self._environment.states.progress_of(key, timeout_ms=STATE_TIMEOUT_MS)
         return progress is not None and progress.had_consumer
+
+    async def _is_empty(self) -> bool:
+        """Whether the queue has no unfinished message when this returns, not even an uncommitted one."""
+        replica = self._leadership.replica
+        counted_offset = replica.last_stable_offset
+        if replica.start_offset < counted_offset:
+            counts = await self._environment.queues.counts(replica.topic, _Partition(replica.topic, 0, self.topic_id))
+            if any(counts) or await self._count_letters(0):
+                return False
+        return replica.log.log_end_offset == counted_offset
+
+    async def _delete_on_request(self, *, if_empty: bool, if_unused: bool) -> NoReturn:
+        """Raise `QueueNotFound` after the deletion. No consumer is added meanwhile, because this task waits."""
+        name = f"queue '{self._queue.name}' in vhost '{self._queue.virtual_host}'"
+        if if_empty and not await self._is_empty():
+            raise PreconditionFailed(f"{name} not empty", hint="")
+        if if_unused and self._consumer_count():
+            raise PreconditionFailed(f"{name} in use", hint="")
+        await delete_as_leader(self._queue, self._leadership, self._environment, must_stay_empty=if_empty)
+        raise QueueNotFound
 
     async def _delete(self, reason: str, *, letters_wait_ms: int = 0) -> None:
         """Delete the queue, which looks unused, unless that must wait. Every automatic deletion comes through here."""

@@ -95,6 +95,8 @@ class LinkOperation(_message.Message):
         KIND_REQUEUE: LinkOperation._Kind.ValueType  # 12
         KIND_REJECT: LinkOperation._Kind.ValueType  # 13
         KIND_GIVE_BACK: LinkOperation._Kind.ValueType  # 14
+        KIND_DELETE: LinkOperation._Kind.ValueType  # 15
+        """Deletes the queue if it meets the conditions. Release 0.13.0 answers without doing anything."""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: LinkOperation.Kind.ValueType  # 0
@@ -115,6 +117,8 @@ class LinkOperation(_message.Message):
     KIND_REQUEUE: LinkOperation.Kind.ValueType  # 12
     KIND_REJECT: LinkOperation.Kind.ValueType  # 13
     KIND_GIVE_BACK: LinkOperation.Kind.ValueType  # 14
+    KIND_DELETE: LinkOperation.Kind.ValueType  # 15
+    """Deletes the queue if it meets the conditions. Release 0.13.0 answers without doing anything."""
 
     KIND_FIELD_NUMBER: _builtins.int
     HANDLE_FIELD_NUMBER: _builtins.int
@@ -132,6 +136,8 @@ class LinkOperation(_message.Message):
     IS_FORCED_FIELD_NUMBER: _builtins.int
     COUNTS_LETTERS_FIELD_NUMBER: _builtins.int
     CHECKS_BROKERS_FIELD_NUMBER: _builtins.int
+    IF_EMPTY_FIELD_NUMBER: _builtins.int
+    IF_UNUSED_FIELD_NUMBER: _builtins.int
     kind: Global___LinkOperation.Kind.ValueType
     handle: _builtins.int
     """Identifies an attachment. Each one has a higher handle than the caller's earlier ones."""
@@ -154,6 +160,9 @@ class LinkOperation(_message.Message):
     """COUNT: sets `letter_count`, after a short wait for it to reach 0."""
     checks_brokers: _builtins.bool
     """COUNT: sets `may_have_consumers`."""
+    if_empty: _builtins.bool
+    """DELETE."""
+    if_unused: _builtins.bool
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The deliveries to settle, as parallel lists."""
@@ -181,10 +190,12 @@ class LinkOperation(_message.Message):
         is_forced: _builtins.bool = ...,
         counts_letters: _builtins.bool = ...,
         checks_brokers: _builtins.bool = ...,
+        if_empty: _builtins.bool = ...,
+        if_unused: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
