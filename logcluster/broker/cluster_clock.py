@@ -49,7 +49,13 @@ def stamp_ms(clock: Clock) -> int:
 
     An early stamp would expire the data as soon as the cluster time is corrected.
     """
-    return clock.stamp_ms() if isinstance(clock, ClusterTimeClock) else clock.now_ms()
+    if not isinstance(clock, ClusterTimeClock):
+        return clock.now_ms()
+    # Every append on every replica comes here, so the usual case makes no further calls.
+    time, wall_ms = clock.time, clock.machine.now_ms()
+    if abs(wall_ms - clock.monotonic_ms() - time.offset_ms) <= TOLERANCE_MS and not time.is_in_doubt:
+        return wall_ms
+    return clock.stamp_ms()
 
 
 def certain_ms(clock: Clock) -> int:

@@ -54,12 +54,13 @@ class ClusterTime:
         gap: the times that have passed since the node last ran only if its clock is right. Data that expires at such
             a time is kept. It is `NO_GAP` once the time is established.
         is_confirmed: whether a majority of the machines has agreed with this time, and one of them still does.
+        is_in_doubt: whether a later clock may be the right one.
     """
 
     def __init__(self, offset_ms: int, *, now_ms: int, grace_ms: int) -> None:
         self.offset_ms = offset_ms
         self.gap = range(1, now_ms + offset_ms + 1)
-        self.is_confirmed = False
+        self.is_confirmed = self.is_in_doubt = False
         self._own_offset_ms = self._latest_offset_ms = self._recorded_offset_ms = offset_ms
         self._started_ms = now_ms
         self._grace_ms = grace_ms
@@ -72,17 +73,18 @@ class ClusterTime:
         offset_ms = recorded_ms - self._started_ms
         self.gap = range(recorded_ms + GRACE_MS_MIN, self.gap.stop)
         self._has_jumped_at_start = abs(offset_ms - self.offset_ms) > self._grace_ms
-        self._latest_offset_ms = self._recorded_offset_ms = max(offset_ms, self.offset_ms)
+        self._recorded_offset_ms = max(offset_ms, self.offset_ms)
+        self._set_latest(self._recorded_offset_ms)
+
+    def skip(self, suspended_ms: int) -> None:
+        """Add the time for which the machine was suspended, and the monotonic clock stood still."""
+        self.offset_ms += suspended_ms
+        self._set_latest(self._latest_offset_ms)
 
     @property
     def is_established(self) -> bool:
         """Whether there is reason to believe the time, or to stop waiting for one."""
         return self.gap is NO_GAP
-
-    @property
-    def is_in_doubt(self) -> bool:
-        """Whether a later clock may be the right one."""
-        return not self.is_confirmed and self._latest_offset_ms > self.offset_ms + TOLERANCE_MS
 
     def latest_offset_ms(self, own_offset_ms: int) -> int:
         """The latest of the machines' clocks, including a jump of this node's that has not been compared yet."""
@@ -129,7 +131,11 @@ class ClusterTime:
         if has_witness or is_plausible or has_waited:
             self.gap = NO_GAP
         self._own_offset_ms = own_offset_ms
-        self._latest_offset_ms = max(clocks) if self.is_established else max(*clocks, self._recorded_offset_ms)
+        self._set_latest(max(clocks) if self.is_established else max(*clocks, self._recorded_offset_ms))
+
+    def _set_latest(self, offset_ms: int) -> None:
+        self._latest_offset_ms = offset_ms
+        self.is_in_doubt = not self.is_confirmed and offset_ms > self.offset_ms + TOLERANCE_MS
 
     def _unconfirmed(self, now_ms: int, clocks: Sequence[int], *, may_jump: bool) -> int | None:
         """Follow the clock that is closest to the current time. If even that one has jumped, wait."""

@@ -48,6 +48,8 @@ def spans_too_much_time(active: Segment, timestamp_ms: int, segment_ms: int, now
     began_ms = active.first_timestamp_ms
     if now_ms is None:
         return began_ms >= 0 and timestamp_ms - began_ms > segment_ms
+    if now_ms // 2 <= began_ms <= timestamp_ms <= now_ms:  # both are plausible, as in nearly every append
+        return timestamp_ms - began_ms > segment_ms
     if not is_plausible(began_ms, now_ms):
         began_ms = active.began_ms if is_plausible(active.began_ms, now_ms) else 0
     if not is_plausible(timestamp_ms, now_ms):

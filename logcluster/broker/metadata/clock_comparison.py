@@ -105,7 +105,7 @@ class ClockComparison:
         """The time for which a laptop was suspended has really passed, and is no jump of its clock."""
         slept_ms = self._suspended_ms()
         if slept_ms - self._slept_ms > TOLERANCE_MS:
-            self._clock.time.offset_ms += slept_ms - self._slept_ms
+            self._clock.time.skip(slept_ms - self._slept_ms)
         self._slept_ms = slept_ms
 
     def _report(self, step_ms: int) -> None:
