@@ -9,13 +9,15 @@ from support.sim.mqtt_sessions import MqttCluster
 
 from logcluster.broker.mqtt import admin as administration
 from logcluster.broker.requests import audit, mqtt_admin
+from logcluster.core.cluster_time import ClusterTime
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.core.mqtt.descriptions import MqttSubscription
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.reasons import Reason
 from logcluster.core.mqtt.requests import Will
 from logcluster.metrics.mqtt_session_sources import SAMPLE_INTERVAL_MS, MqttSessionSource
-from logcluster.model.errors import Disconnected, InvalidRequest, NotFound
+from logcluster.model.caller import THIS_NODE
+from logcluster.model.errors import CoordinatorNotAvailable, Disconnected, InvalidRequest, NotFound, RequestTimedOut
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
 
 
@@ -249,3 +251,53 @@ def test_the_metrics_of_mqtt_shards_add_up_and_drops_outlast_a_leadership():
         assert (total("dropped_messages_total", "queue_full"), total("queued_messages")) == (1, 0)
 
     administer(script, queued_messages_max=2)
+
+
+def test_mqtt_deletions_that_waited_out_a_pause_are_dropped(monkeypatch):
+    async def script(cluster, admin):
+        device = await cluster.connect("d")
+        await device.publish("t", b"kept", retain=True)
+        device.on_ended = lambda _: None  # the deletion has to wait for the connection
+        leader_id = cluster.coordinator_of("d")
+        component, context = cluster.component(leader_id), cluster.nodes[leader_id].node.context
+        requests = mqtt_admin.MqttAdminRequests(
+            administration.MqttAdministration(component.host), component.requests, access=context.access
+        )
+
+        def delete_both():
+            deletions = requests.delete(THIS_NODE, "d"), requests.delete_retained(THIS_NODE, ["t"])
+            return asyncio.gather(*(cluster.on(leader_id, one) for one in deletions), return_exceptions=True)
+
+        monkeypatch.setattr(component.requests.topics, "create_missing", lambda: context.clock.sleep_ms(200))
+        begun = delete_both()
+        await cluster.world.sleep_ms(100)
+        for node in cluster.nodes.values():  # all, so that the shard keeps its leader
+            node.pause()
+        await cluster.world.sleep_ms(6_000)
+        for node in cluster.nodes.values():
+            node.resume()
+        received = delete_both()
+        for errors, kind in ((await received, CoordinatorNotAvailable), (await begun, RequestTimedOut)):
+            assert [(type(error), "paused" in str(error)) for error in errors] == [(kind, True)] * 2
+        assert len((await admin.mqtt.retained()).messages) == 1
+
+        existed, _ = await asyncio.gather(admin.mqtt.delete_session("d"), admin.mqtt.delete_retained(["t"]))
+        assert existed, "a client that still waits repeats its request"
+        assert not (await admin.mqtt.retained()).messages
+
+    administer(script, partitions=1)
+
+
+def test_a_retained_message_is_listed_while_its_expiry_is_postponed(monkeypatch):
+    async def script(cluster, admin):
+        device = await cluster.connect("d")
+        await device.publish("t", b"kept", retain=True, properties=Properties(expiry_s=0))
+        now_ms = cluster.nodes[0].clock.now_ms()
+        await cluster.world.sleep_ms(1_500)
+        with monkeypatch.context() as patch:
+            gap = property(lambda _: range(now_ms, now_ms + 1_500), lambda *_: None)
+            patch.setattr(ClusterTime, "gap", gap, raising=False)
+            assert [one.payload for one in (await admin.mqtt.retained()).messages] == [b"kept"]
+        assert not (await admin.mqtt.retained()).messages
+
+    administer(script, partitions=1)

@@ -6,6 +6,8 @@ from collections.abc import AsyncGenerator, Callable, Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
+from logcluster.broker.cluster_clock import time_gap
+from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.mqtt.environment import leader_of
 from logcluster.broker.mqtt.host import MqttHost
 from logcluster.broker.mqtt.shard import SessionShard
@@ -15,7 +17,7 @@ from logcluster.core.mqtt.messages import is_expired, make_entry, open_entry
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import NEVER_EXPIRES
 from logcluster.core.mqtt.session import Session
-from logcluster.model.errors import CoordinatorNotAvailable, NotFound
+from logcluster.model.errors import CoordinatorNotAvailable, NotFound, RequestTimedOut
 from logcluster.model.hashing import partition_of
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
 from logcluster.model.limits import KIB, MIB
@@ -90,10 +92,17 @@ class MqttAdministration:
 
     async def delete(self, name: str) -> bool:
         """Delete a session, and return whether it existed. Cancellation: it may be deleted."""
+        if self._environment.pauses.is_recovering():
+            raise late_request()
+        is_late = self._environment.pauses.watch()
         shard = await self._shard_of(name)
-        existed = name in shard.sessions.by_client_id
+        existed, is_dropped = name in shard.sessions.by_client_id, False
 
         def delete(done: Callable[[], None]) -> None:
+            nonlocal is_dropped
+            if is_dropped := is_late():
+                done()
+                return
             session = shard.sessions.by_client_id.get(name)
             if session is not None and session.record.owner is not None:
                 error = MqttError(Reason.ADMINISTRATIVE_ACTION, "the session was deleted")
@@ -104,6 +113,8 @@ class MqttAdministration:
             shard.journal.after(done)
 
         await self._host.committed(shard.writer, delete)
+        if is_dropped:
+            raise late_request(RequestTimedOut)  # the session may have ended with its connection
         return existed
 
     async def _shard_of(self, name: str) -> SessionShard:
@@ -128,11 +139,11 @@ class MqttAdministration:
         while start is not None:
             (page,) = await self._host.retained.pages({topic_filter: start}, ends)
             start = page.resume_at if page.HasField("resume_at") else None
-            wall_ms = self._environment.clock.now_ms()
+            wall_ms, gap = self._environment.clock.now_ms(), time_gap(self._environment.clock)
             for value in page.records:
                 await self._environment.turns.begin(2 * DESCRIPTION_COST)
                 record = decode_record(records.RETAINED, value)
-                if not is_expired(stored := make_entry(record.body, record.qos, retain=True), wall_ms):
+                if not is_expired(stored := make_entry(record.body, record.qos, retain=True), wall_ms, gap):
                     entry = open_entry(stored)
                     yield RetainedMessage(
                         topic=entry.topic.decode(),

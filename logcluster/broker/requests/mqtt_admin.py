@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from typing import Final
 
+from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.mqtt.admin import ENTRY_OVERHEAD_BYTES, PAGE_BYTES, MqttAdministration, SessionPage
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
@@ -17,7 +18,7 @@ from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.topics import check_filter, name_problem
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidRequest, RequestTimedOut, UnknownTopicOrPartition
 from logcluster.model.routing.messages import Message
 
 TOPIC_COST: Final = 60
@@ -82,6 +83,10 @@ class MqttAdminRequests:
         self._access.check(caller, Operation.CONNECT)
         if len(topics) > PAGE_ENTRIES_MAX:
             raise InvalidRequest(f"{len(topics)} topics exceed the limit of {PAGE_ENTRIES_MAX} per request")
+        pauses = self._clients.environment.pauses
+        if pauses.is_recovering():
+            raise late_request()
+        is_late = pauses.watch()
         for topic in topics:
             await self._clients.environment.turns.begin(TOPIC_COST)
             if (problem := name_problem(topic.encode())) is not None:
@@ -89,9 +94,9 @@ class MqttAdminRequests:
             self._access.check(_without_client_id(caller), Operation.PUBLISH_MQTT, topic)
         if topics and self._administration.has_retained:
             with audited(caller, "delete_retained", *topics):
-                await self._publish_empty(caller, [topic.encode() for topic in topics])
+                await self._publish_empty(caller, [topic.encode() for topic in topics], is_late)
 
-    async def _publish_empty(self, caller: Caller, topics: list[bytes]) -> None:
+    async def _publish_empty(self, caller: Caller, topics: list[bytes], is_late: Callable[[], bool]) -> None:
         clients = self._clients
         if clients.quotas.is_on:
             await clients.environment.clock.sleep_ms(clients.quotas.produced(caller, sum(map(len, topics))))
@@ -99,6 +104,8 @@ class MqttAdminRequests:
         outcomes = []
         for topic in topics:
             await clients.environment.turns.begin(TOPIC_COST)
+            if is_late():
+                raise late_request(RequestTimedOut)  # the earlier topics may have been published
             try:
                 target = clients.topics.route(topic).target
             except MqttError as error:
