@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.mqtt.environment import leader_of
 from logcluster.broker.mqtt.host import MqttHost
+from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import InvalidRequest
@@ -14,7 +15,7 @@ from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
 from logcluster.wire.mqtt_records import decode_record
 
-_RETAINED_KINDS = frozenset((records.CURSORS, records.RETAINED))
+_RETAINED_KINDS = frozenset((records.CURSORS, records.MAPS, records.RETAINED))
 _SESSION_KINDS = frozenset(records.RECORD_TYPES) - {
     records.RETAINED,
     records.RESTORE_MARK,
@@ -54,6 +55,8 @@ class MqttImports:
         kinds = _RETAINED_KINDS if topic == MQTT_RETAINED_TOPIC else _SESSION_KINDS
         if any(key[:1] not in kinds for key, _ in pairs):
             raise InvalidRequest("the shard contains a kind of record that cannot be imported")
+        if self._environment.metadata.image.feature_level < MQTT_MAPS_LEVEL:
+            pairs = [pair for pair in pairs if pair[0][:1] != records.MAPS]
         restored = [(key, decode_record(key, value)) for key, value in pairs]
         # The shard of a session depends on the number of shards, and its queue on that shard's cursors.
         await self.topics[topic].ensure(partitions=mark.partition_count)

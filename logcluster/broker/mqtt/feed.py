@@ -19,6 +19,7 @@ from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.cursors import Block, PartitionKey
 from logcluster.model.errors import CorruptMessage, InvalidRecord, LogClusterError, MessageTooLarge
+from logcluster.model.ids import TopicId
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, MIB
 from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.record.compression import Compression
@@ -168,7 +169,8 @@ class Feed:
 
     async def _unpack(self, part: pb.MqttLogPart) -> Block:
         key, start = (part.position.topic_id, part.position.partition), part.position.offset
-        name = next((topic.name for topic in self._topics.topics if topic.topic_id == key[0]), "")
+        topic = self._environment.metadata.image.topics.get(TopicId(key[0]))
+        name = "" if topic is None else topic.name
         problem = "the offset is outside the log" if part.is_reset else None
         if batches := part.batches:
             aborted = list(zip(part.aborted[::2], part.aborted[1::2], strict=True))

@@ -12,7 +12,11 @@ from logcluster.broker.mqtt.feed import Feed, Follower
 from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.broker.mqtt.log_topics import LogTopics
 from logcluster.broker.mqtt.writer import ShardWriter
+from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL
+from logcluster.core.mqtt import records
 from logcluster.core.mqtt.cursors import Block, Cursors, PartitionKey
+from logcluster.core.mqtt.records import CursorsRecord, MapsRecord
+from logcluster.core.mqtt.topics import TopicMap
 from logcluster.runtime.wakeups import Signal
 
 SAVE_INTERVAL_MS: Final = 2_000
@@ -48,6 +52,23 @@ class Following:
         self._topics, self._writer, self._clock = access.topics, writer, access.environment.clock
         self._history_ms = history_ms
         self._saved_ms = 0
+        self._metadata = access.environment.metadata
+        self._stored_maps: tuple[TopicMap, ...] = ()
+        self._keeps_maps = False
+        """False while nothing stored depends on the maps, so that they need no commit of their own."""
+
+    def restore(self, record: CursorsRecord | MapsRecord) -> None:
+        if isinstance(record, MapsRecord):
+            self._stored_maps = tuple(TopicMap(*one) for one in record.maps)
+        else:
+            self.cursors.restore(record)
+
+    def resume(self) -> None:
+        """Continue after the last leader, whose maps may have been replaced before it had read all their records."""
+        names = self.cursors.topics
+        self._topics.adopt(self._stored_maps or ([TopicMap(names[0])] if len(names) == 1 else []))
+        self._keeps_maps = True
+        self.start()
 
     def start(self) -> None:
         """Follow the log from the cursors."""
@@ -55,17 +76,23 @@ class Following:
         self.on_topics_changed()
 
     def stop(self) -> None:
-        self.is_on = False
+        self.is_on = self._keeps_maps = False
         self.follower.follow({})
 
     def on_topics_changed(self) -> None:
         if not self.is_on:
             return
-        now_ms = self._clock.now_ms()
-        if self.cursors.follow(self._topics.topics, since_ms=now_ms - self._history_ms, now_ms=now_ms):
+        has_changed = self.cursors.follow(self._topics.topics, history_ms=self._history_ms, now_ms=self._clock.now_ms())
+        if has_changed or self._maps_to_store() != self._stored_maps:
             self.save()
         self.follower.follow(self.cursors.offsets)
         self.progress.notify()
+
+    def _maps_to_store(self) -> tuple[TopicMap, ...]:
+        if not self._keeps_maps or self._metadata.image.feature_level < MQTT_MAPS_LEVEL:
+            return self._stored_maps
+        current = self._topics.map
+        return current.read_maps if current.rules or current.former else ()
 
     def next_block(self) -> Block | None:
         """Return the block to process, which stays first until `Follower.finish`."""
@@ -79,11 +106,20 @@ class Following:
         return await self.progress.until(lambda: self.cursors.has_reached(ends), timeout_ms)
 
     def save(self) -> None:
+        self._keeps_maps = self.is_on
+        if (maps := self._maps_to_store()) != self._stored_maps:
+            self._stored_maps = maps
+            if maps:
+                self._writer.journal.put(records.MAPS, MapsRecord(tuple((one.default, one.rules) for one in maps)))
+            else:
+                self._writer.journal.delete(records.MAPS)
         self.cursors.save()
         self._writer.journal.end()
         self._saved_ms = self._clock.monotonic_ms()
 
     def tick(self) -> None:
         self._writer.note_stored()
+        if self._maps_to_store() != self._stored_maps:  # the feature level has risen
+            self.save()
         if self.cursors.is_unsaved and self._clock.monotonic_ms() - self._saved_ms >= SAVE_INTERVAL_MS:
             self.save()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, NamedTuple, cast
 
 from logcluster.broker.coordinators.internal_topic import InternalTopic
@@ -66,10 +66,11 @@ class LogTopics:
         self._retry_at_ms = 0
         self._scope = scope
         self._retiring: asyncio.Task[None] | None = None
+        self._named_ms: dict[str, int] = {}
         self._update()
 
     def watch(self, on_change: Callable[[], None]) -> None:
-        """Call `on_change` when `topics` has changed."""
+        """Call `on_change` when `topics` or `map` has changed."""
         self._watchers.append(on_change)
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
@@ -82,22 +83,35 @@ class LogTopics:
         parsed = TopicMap.parse(settings.default_topic, settings.topics)
         if parsed[:2] == self.map[:2]:
             return
+        if self.is_in_use:
+            # A shard that lacks a former topic may have finished it elsewhere, and must not read it again.
+            self._named_ms = {name: at_ms for name, at_ms in self._named_ms.items() if name in parsed.topics}
+            added = (name for name in parsed.topics if name not in self.map.read_topics)
+            self._named_ms |= dict.fromkeys(added, self._environment.clock.now_ms())
+            parsed = parsed.after(self.map.read_maps)
+        self._change_map(parsed)
+
+    def adopt(self, maps: Iterable[TopicMap]) -> None:
+        """Also read by the maps of a shard's last leader, as if they had just been replaced."""
+        if (merged := self.map.after(maps)) != self.map:
+            self._change_map(merged)
+
+    def _change_map(self, topic_map: TopicMap) -> None:
         if self._retiring is not None:
             self._retiring.cancel()
         if not self._scope.is_closed:
-            self._retiring = self._scope.spawn(self._retire_former_rules(parsed), name="former-rules")
-        self._set_map(parsed.after(self.map) if self.is_in_use else parsed)
+            self._retiring = self._scope.spawn(self._retire_former_rules(), name="former-rules")
+        self._set_map(topic_map)
 
-    async def _retire_former_rules(self, current: TopicMap) -> None:
+    async def _retire_former_rules(self) -> None:
         await self._environment.clock.sleep_ms(FORMER_RULES_MS)
         if self.wait_for_readers is not None:
             await self.wait_for_readers()
-        self._set_map(current)
+        self._set_map(self.map._replace(former=()))
 
     def _set_map(self, topic_map: TopicMap) -> None:
         self.map = topic_map
-        self._forget_routes()
-        self._update()
+        self._update(is_map_new=True)
 
     @property
     def is_in_use(self) -> bool:
@@ -107,16 +121,19 @@ class LogTopics:
     def _missing(self) -> list[str]:
         return [topic.name for topic in self.topics if not topic.partition_count and topic.name in self.map.topics]
 
-    def _update(self) -> None:
+    def _update(self, *, is_map_new: bool = False) -> None:
         image = self._environment.metadata.image
         found = ((name, image.topic_by_name(name)) for name in self.map.read_topics)
         topics = tuple(
-            LogTopic(name, b"", 0) if topic is None else LogTopic(name, topic.topic_id, len(topic.partitions))
+            LogTopic(name, b"", 0)
+            if topic is None
+            else LogTopic(name, topic.topic_id, len(topic.partitions), self._named_ms.get(name))
             for name, topic in found
             # A restored topic then counts as newly named, so its history is not delivered again.
             if topic is None or not is_being_restored(image, topic.topic_id)
         )
-        if topics != self.topics:
+        if is_map_new or topics != self.topics:
+            self._named_ms = {one.name: self._named_ms[one.name] for one in topics if one.name in self._named_ms}
             self.topics = topics
             self._forget_routes()
             for on_change in self._watchers:

@@ -69,8 +69,8 @@ class RetainedShard:
 
     async def start(self, scope: TaskScope) -> None:
         async for _, record in self.writer.load():
-            self.following.cursors.restore(record)
-        self.following.start()
+            self.following.restore(record)
+        self.following.resume()
         scope.spawn(self.writer.run(), name="writer")
         scope.spawn(self._follow(), name="follow")
         scope.spawn(self._tick(), name="tick")

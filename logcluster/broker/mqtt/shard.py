@@ -74,12 +74,12 @@ class SessionShard:
 
     async def start(self) -> None:
         async for key, record in self.writer.load():
-            if key == records.CURSORS:
-                self.following.cursors.restore(record)
+            if key in (records.CURSORS, records.MAPS):
+                self.following.restore(record)
             else:
                 self.sessions.restore(key, record)
         if not self.sessions.index.is_empty:
-            self.following.start()
+            self.following.resume()
         for work in (
             self.writer.run,
             self.dispatching.dispatch,

@@ -83,6 +83,8 @@ MQTT_ACLS_LEVEL: Final = 3
 """From here on an ACL may be about MQTT topics; older nodes cannot read its resource type."""
 MQTT_FENCING_LEVEL: Final = 4
 """From here on a session shard stores the producer epoch of each connection; older brokers cannot read that."""
+MQTT_MAPS_LEVEL: Final = 4
+"""From here on an MQTT shard stores the topic maps by which it reads; older brokers cannot read that."""
 LEASES_LEVEL: Final = 3
 """From here on every broker keeps leases and de-duplicates by message ID; older ones would show hidden records."""
 TIERING_LEVEL: Final = 3

@@ -34,6 +34,8 @@ STAGED: Final = b"g"
 GARBAGE: Final = b"h"
 PRODUCER: Final = b"i"
 """The producer ID and epoch with which a session's connection appends. It needs `MQTT_FENCING_LEVEL`."""
+MAPS: Final = b"j"
+"""It needs `MQTT_MAPS_LEVEL`."""
 CHUNK: Final = b"x"
 """This kind and the next stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -117,6 +119,15 @@ class CursorsRecord(NamedTuple):
     cursors: tuple[Cursor, ...] = ()
 
 
+class MapsRecord(NamedTuple):
+    """The default topic and the rules of each `TopicMap` by which a shard reads. The current one is first.
+
+    A shard that reads only a default topic stores none, because its cursors name that topic.
+    """
+
+    maps: tuple[tuple[str, tuple[tuple[bytes, str], ...]], ...] = ()
+
+
 class LineRecord(NamedTuple):
     """The producer of a shard for one partition. The oldest `sealed_count` staged messages are its batch in doubt."""
 
@@ -171,6 +182,7 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     STAGED: StagedRecord,
     GARBAGE: Mark,
     PRODUCER: Identity,
+    MAPS: MapsRecord,
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from logcluster.core.mqtt.messages import is_text
@@ -201,9 +201,14 @@ class TopicMap(NamedTuple):
     def read_topics(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys((*self.topics, *(topic for old in self.former for topic in old.topics))))
 
-    def after(self, old: TopicMap) -> TopicMap:
-        """Return this map with everything that an old one reads as its `former`."""
-        return self._replace(former=tuple(dict.fromkeys((old._replace(former=()), *old.former))))
+    @property
+    def read_maps(self) -> tuple[TopicMap, ...]:
+        """This map without its former ones, and then those."""
+        return self._replace(former=()), *self.former
+
+    def after(self, old: Iterable[TopicMap]) -> TopicMap:
+        """Return this map with more former ones."""
+        return self._replace(former=tuple(dict.fromkeys((*self.read_maps, *old)))[1:])
 
     def topic_for(self, name: bytes) -> str:
         return next((topic for topic_filter, topic in self.rules if matches(topic_filter, name)), self.default)

@@ -22,6 +22,7 @@ STORED = [
     ),
     (records.INBOX, records.InboxRecord(9, 8, (6, 7), (6,), 5, 4, 3), "9709089206079106050403"),
     (records.PRODUCER, records.Identity(7, 2), "920702"),
+    (records.MAPS, records.MapsRecord((("d", ((b"#", "t"),)),)), "919192a1649192c40123a174"),
     (records.PACKET_ID, records.Mark(), "90"),
     (records.LINE, records.LineRecord("mqtt", 1, 2, 3, 4), "95a46d71747401020304"),
     (

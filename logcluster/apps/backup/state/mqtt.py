@@ -72,6 +72,8 @@ async def save_mqtt(write_section: WriteSection, shards: Mapping[str, Sequence[R
 
 def _is_persistent(key: bytes, value: bytes, kept: set[int]) -> bool:
     """Leave out the sessions that end with their connection, and the chunks of deleted ones."""
+    if key == records.MAPS:  # only former maps are needed, and brokers before 0.14.0 refuse the record
+        return len(decode_record(key, value).maps) > 1
     if key[:1] == records.SESSION and decode_record(key, value).expiry_s:
         kept.add(records.number_of(key))
     return key[:1] not in (records.SESSION, *_OF_A_SESSION) or records.number_of(key) in kept

@@ -12,7 +12,7 @@ from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.mqtt_sessions import MqttSessions
 from logcluster.sim.world import World
 
-_OF_SHARDS: Final = frozenset({records.CURSORS, records.LINE})
+_OF_SHARDS: Final = frozenset({records.CURSORS, records.LINE, records.MAPS})
 _OF_SESSIONS: Final = frozenset({records.SESSION, records.SUBSCRIPTION, records.INBOX, records.PRODUCER})
 
 

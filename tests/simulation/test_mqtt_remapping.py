@@ -1,0 +1,165 @@
+"""Changes of `mqtt.topics` that coincide with a change of a shard's leader."""
+
+import pytest
+from support.sim.backups import folder
+from support.sim.mqtt_sessions import MqttCluster, scenario
+
+from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.broker.backup import mqtt_imports
+from logcluster.broker.mqtt import following, log_topics
+from logcluster.broker.mqtt.feed import Follower
+from logcluster.core.mqtt import records
+from logcluster.model.ids import TopicPartition
+from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
+
+
+@pytest.fixture(autouse=True)
+def brief_former_rules(monkeypatch):
+    monkeypatch.setattr(log_topics, "FORMER_RULES_MS", 500)
+
+
+async def remap(cluster, rules):
+    async with cluster.world.connect(cluster.world.driver) as client:
+        await client.admin.alter_settings({"mqtt.topics": rules})
+    await cluster.world.sleep_ms(1_000)
+
+
+async def subscribe_and_leave(cluster):
+    sleeper = await cluster.connect("sleeper")
+    await sleeper.subscribe("t")
+    await sleeper.close()
+
+
+async def leave_waiting(cluster, patch):
+    """Confirm a retained message that no shard reads until the patch ends."""
+    await subscribe_and_leave(cluster)
+    patch.setattr(Follower, "offer", lambda *_: None)
+    patch.setattr("logcluster.broker.mqtt.feed.QUEUED_BYTES_MAX", 0)
+    publisher = await cluster.connect("publisher")
+    assert not await publisher.publish("t", b"waiting", retain=True)
+    await publisher.close()
+
+
+async def received(cluster, broker_id=0):
+    sleeper = await cluster.connect("sleeper", broker_id)
+    await cluster.world.sleep_ms(1_000)
+    return sleeper.payloads
+
+
+@pytest.mark.parametrize(("before", "after"), [("t=old", "t=new"), ("t=a,u=b", "u=a,t=b")])
+def test_messages_of_a_former_mqtt_mapping_survive_a_restart_of_all_brokers(monkeypatch, before, after):
+    async def script(cluster):
+        await remap(cluster, before)
+        with monkeypatch.context() as patch:
+            await leave_waiting(cluster, patch)
+            await remap(cluster, after)
+            for node in cluster.nodes.values():
+                node.crash()
+        for node in cluster.nodes.values():
+            node.start()
+        await cluster.wait(lambda: all(node.is_active for node in cluster.nodes.values()))
+        assert await received(cluster) == [b"waiting"]
+        late = await cluster.connect("late")
+        await late.subscribe("t")
+        assert await late.wait_for(1) == [b"waiting"]
+
+        await cluster.world.sleep_ms(1_000)
+        elect = depose(cluster)
+        async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
+            await producer.send(before.split(",")[0].removeprefix("t="), b"no longer mapped", key=b"t")
+        await cluster.world.sleep_ms(1_000)
+        elect()
+        assert await received(cluster) == []
+
+    MqttCluster(partitions=1).run(script)
+
+
+def depose(cluster, topic=MQTT_SESSIONS_TOPIC):
+    """Leave a shard without a leader, and return a function that gives it one."""
+    leader_id = cluster.nodes[0].node.context.image().topic_by_name(topic).partitions[0].leader_id
+    shard = TopicPartition(topic, 0)
+    on_state = cluster.component(leader_id).host.on_state
+    cluster.call(leader_id, on_state, shard, "standby")
+    return lambda: cluster.call(leader_id, on_state, shard, "active")
+
+
+@pytest.mark.parametrize(("rules", "former"), [("", "mqtt"), ("t=old", "old")])
+def test_an_mqtt_shard_that_had_no_leader_at_a_change_reads_both_topics(rules, former):
+    async def script(cluster):
+        await subscribe_and_leave(cluster)
+        elect = depose(cluster)
+        async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
+            await client.admin.create_topic("new", partitions=1)
+            await producer.send("new", b"history", key=b"t")
+            await cluster.world.sleep_ms(2_500)
+            await producer.send(former, b"before", key=b"t")
+            await remap(cluster, "t=new")
+            await producer.send("new", b"after", key=b"t")
+        await cluster.world.sleep_ms(2_500)
+        elect()
+        assert sorted(await received(cluster)) == [b"after", b"before"]
+
+    MqttCluster(partitions=1, topics=rules).run(script)
+
+
+@scenario(partitions=1, topics="t=old")
+async def test_mqtt_mappings_are_stored_once_the_feature_level_allows_it(cluster):
+    with cluster.monkeypatch.context() as patch:
+        patch.setattr(following, "MQTT_MAPS_LEVEL", 1_000)
+        await subscribe_and_leave(cluster)
+        await cluster.wait(lambda: records.SUBSCRIPTION in cluster.stored_kinds())
+        assert records.MAPS not in cluster.stored_kinds()
+    await cluster.wait(lambda: records.MAPS in cluster.stored_kinds())
+
+
+def test_a_backup_keeps_the_former_mqtt_mapping_of_waiting_messages(monkeypatch, tmp_path):
+    async def source(cluster):
+        await leave_waiting(cluster, patch)
+        await remap(cluster, "t=new")
+        async with cluster.world.connect(cluster.world.driver) as client:
+            await create_backup(client, folder(tmp_path))
+
+    async def target(cluster):
+        async with cluster.world.connect(cluster.world.driver) as client:
+            await restore_backup(client, folder(tmp_path))
+        outcomes.append((await received(cluster), records.MAPS in cluster.stored_kinds()))
+
+    outcomes = []
+    with monkeypatch.context() as patch:
+        MqttCluster(partitions=1, topics="t=old").run(source)
+    MqttCluster(seed=2, topics="t=new").run(target)
+    assert outcomes.pop() == ([b"waiting"], True)
+    for module in (following, mqtt_imports):
+        monkeypatch.setattr(module, "MQTT_MAPS_LEVEL", 1_000)
+    MqttCluster(seed=2, topics="t=new").run(target)
+    assert outcomes.pop() == ([], False)
+
+
+@scenario(partitions=1)
+async def test_a_shard_that_moves_to_a_broker_with_a_former_mapping_gets_no_history(cluster):
+    cluster.monkeypatch.setattr(log_topics, "FORMER_RULES_MS", 60_000)
+    publisher = await cluster.connect("publisher")
+    await remap(cluster, "t=old")
+    assert not await publisher.publish("t", b"history")
+    await publisher.close()
+    await remap(cluster, "t=new")
+    leader_id = cluster.coordinator_of("sleeper")
+    topics = cluster.component(leader_id).host.access.topics
+    cluster.call(leader_id, topics._set_map, topics.map._replace(former=()))
+    await subscribe_and_leave(cluster)
+    await cluster.world.sleep_ms(1_500)
+    await cluster.nodes[leader_id].stop()
+    assert await received(cluster, (leader_id + 1) % 3) == []
+
+
+@scenario(partitions=1, topics="t=old")
+async def test_a_message_is_retained_if_its_shard_had_no_leader_at_a_change(cluster):
+    device = await cluster.connect("device")
+    await cluster.world.sleep_ms(500)
+    elect = depose(cluster, MQTT_RETAINED_TOPIC)
+    assert not await device.publish("t", b"waiting", retain=True)
+    await remap(cluster, "t=new")
+    elect()
+    await cluster.world.sleep_ms(500)
+    await device.subscribe("t")
+    assert await device.wait_for(1) == [b"waiting"]
