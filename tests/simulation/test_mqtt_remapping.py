@@ -1,4 +1,4 @@
-"""Changes of `mqtt.topics` that coincide with a change of a shard's leader."""
+"""Messages that wait during a change of `mqtt.topics`, and shards that change their leader."""
 
 import pytest
 from support.sim.backups import folder
@@ -9,6 +9,8 @@ from logcluster.broker.backup import mqtt_imports
 from logcluster.broker.mqtt import following, log_topics
 from logcluster.broker.mqtt.feed import Follower
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.messages import Publication
+from logcluster.core.mqtt.requests import Will
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
 
@@ -163,3 +165,12 @@ async def test_a_message_is_retained_if_its_shard_had_no_leader_at_a_change(clus
     await cluster.world.sleep_ms(500)
     await device.subscribe("t")
     assert await device.wait_for(1) == [b"waiting"]
+
+
+@scenario(partitions=1, topics="t=old")
+async def test_a_will_follows_a_change_of_the_mapping(cluster):
+    await subscribe_and_leave(cluster)
+    device = await cluster.connect("device", will=Will(Publication(b"t", b"offline", 1)))
+    await remap(cluster, "t=new")
+    await device.close(publishes_will=True)
+    assert await received(cluster) == [b"offline"]

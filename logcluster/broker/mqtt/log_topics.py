@@ -19,6 +19,7 @@ from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.mqtt.cursors import LogTopic
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
 from logcluster.core.mqtt.reasons import MqttError, Reason
+from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.topics import TopicMap, check_name
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import InvalidTopic, LogClusterError, TopicAlreadyExists
@@ -159,6 +160,13 @@ class LogTopics:
         self._cached_count += 1 + len(name) // 100
         route = self.routes[name] = Route(target, name.decode())
         return route
+
+    def reroute(self, will: LogMessage) -> LogMessage:
+        """Address a will by the current map. The topic that it had at CONNECT may no longer be read."""
+        if (topic := self.map.topic_for(will.key)) == will.topic:
+            return will
+        count = self._environment.shard_count(topic) or self._environment.settings().partitions
+        return will._replace(topic=topic, partition=(murmur2(will.key) & 0x7FFFFFFF) % count)
 
     def partition(self, name: str, number: int) -> LogPartition | None:
         """Return a topic's partition with this number modulo the count, or None if the topic does not exist."""

@@ -60,7 +60,7 @@ class SessionShard:
             writer.journal, self._load_chunks, self._on_due, self._on_progress, gap=time_gap(self._clock)
         )
         forwarding = Forwarding(writer.journal, self._on_staged)
-        self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage)
+        self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage, access.topics.reroute)
         self.dispatching = Dispatching(access, retained, writer, self.sessions)
         self.following = self.dispatching.following
         self.evictions = Evictions(access, self.sessions, scope)

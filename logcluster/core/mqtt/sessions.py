@@ -50,7 +50,12 @@ class Sessions:
     """
 
     def __init__(
-        self, host: InboxHost, forwarding: Forwarding, limits: Limits, on_garbage: Callable[[int], None]
+        self,
+        host: InboxHost,
+        forwarding: Forwarding,
+        limits: Limits,
+        on_garbage: Callable[[int], None],
+        reroute: Callable[[LogMessage], LogMessage],
     ) -> None:
         self.host = host
         self.forwarding = forwarding
@@ -63,6 +68,7 @@ class Sessions:
         self.connected_count = 0
         self._journal = host.journal
         self._on_garbage = on_garbage
+        self._reroute = reroute
         self._by_id: dict[int, Session] = {}
         self._last_id = 0
         self._deadlines: list[tuple[int, int]] = []
@@ -265,7 +271,7 @@ class Sessions:
     def _publish_will(self, session: Session, wall_ms: int) -> None:
         record = session.record
         if record.will is not None:
-            self.forwarding.stage(StagedRecord(record.will, wall_ms, record.client_id, session.id, 0))
+            self.forwarding.stage(StagedRecord(self._reroute(record.will), wall_ms, record.client_id, session.id, 0))
             session.record = record._replace(will=None)
 
     # Time
