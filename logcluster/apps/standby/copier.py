@@ -103,6 +103,7 @@ class Copier:
         self._journal = journal
         self._requests = append_window()
         self._stream = Stream(source, self._context.clock, self._requests, journal.writer())
+        self._stream.seal = journal.head.seal
         self._topics = TopicMirror(client, journal, recopy)
         self._metadata = MetadataMirror(client, journal)
         self._offsets: OffsetMirror | None = None
@@ -276,7 +277,8 @@ class Copier:
         async def add_flow(partition: SourcePartition) -> None:
             log = logs[keys[partition]]
             tail = await log.tail()
-            track = Track(partition, log.end_offset, tail.stable_offset, tail.batch)
+            # Going back in Kafka would mean reading again from the last stable offset.
+            track = Track(partition, log.end_offset, tail.stable_offset, tail.batch, can_search=is_consistent)
             track.safe_offset = 0 if is_consistent else _ANY_OFFSET
             flows[partition] = Flow(track, log)
 
@@ -331,6 +333,7 @@ class Copier:
             warnings=warnings[:WARNINGS_MAX],
         )
         stream.staged.offsets.clear()
+        stream.seal = seal
         await apply_seal(journal, seal, {flow.log.key: flow.log for flow in stream.flows.values()})
         await stream.reach_logs()
         for flow in stream.flows.values():

@@ -47,6 +47,11 @@ class Seal(NamedTuple):
     sections: Mapping[str, Blob]
     staged: Blob = ()
 
+    def end_offset(self, topic_id: str, partition: int) -> int:
+        """The mark of a partition of the standby; 0 if the cut lacks it."""
+        marks = self.marks.get(topic_id, ())
+        return marks[partition].end_offset if partition < len(marks) else 0
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Head:

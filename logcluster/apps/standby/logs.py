@@ -72,6 +72,10 @@ class StandbyLog:
         return self._appender.end_offset
 
     @property
+    def start_offset(self) -> int:
+        return self._start_offset
+
+    @property
     def has_records(self) -> bool:
         return self._start_offset < self.end_offset
 
@@ -100,6 +104,10 @@ class StandbyLog:
         data, stable_offset = await self._fetch(self.end_offset - 1, 1)
         _, header = next(iterate_headers(data))
         return Tail(data[: header.size_bytes], stable_offset)
+
+    async def read(self, offset: int) -> bytes:
+        """Read committed batches from this offset on."""
+        return (await self._fetch(offset, FETCH_SIZE_BYTES))[0]
 
     async def unstable_batches(self) -> AsyncIterator[bytes]:
         """Yield the transactional batches from the last stable offset on, with the source's producer IDs."""

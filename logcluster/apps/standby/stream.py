@@ -6,9 +6,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from logcluster.apps.standby.head import Seal
+from logcluster.apps.standby.history import find_difference, find_newer_batch
 from logcluster.apps.standby.journal import BlobWriter
 from logcluster.apps.standby.logs import StandbyLog, staged_entry
-from logcluster.apps.standby.source import Fetched, Source, SourcePartition
+from logcluster.apps.standby.source import Fetched, Source, SourcePartition, Wanted
 from logcluster.apps.standby.tracks import Track
 from logcluster.model.errors import CorruptMessage, LeaderNotAvailable, LogClusterError, OffsetNotAvailable
 from logcluster.runtime.clock import Clock
@@ -60,11 +62,13 @@ class Stream:
 
     Attributes:
         staged: receives the batches that wait for the next seal.
+        seal: the last sealed cut.
     """
 
     def __init__(self, source: Source, clock: Clock, requests: Window, staged: BlobWriter) -> None:
         self.flows: dict[SourcePartition, Flow] = {}
         self.staged = staged
+        self.seal: Seal | None = None
         self._source = source
         self._clock = clock
         self._requests = requests
@@ -169,6 +173,7 @@ class Stream:
             )
         except LogClusterError as error:
             responses = [Fetched(partition, error=error) for partition in asked]
+        responses = [await self._verified(leader_id, asked[one.partition], one) for one in responses]
         for flow in rechecked:  # on a slow link, every fetch would otherwise repeat the last batch
             flow.heard_ms = self._clock.monotonic_ms()
         for fetched in responses:
@@ -181,6 +186,37 @@ class Stream:
             if not size_bytes and partition not in answered:
                 self._note_silence(flow)
         return size_bytes
+
+    async def _verified(self, leader_id: int, flow: Flow, fetched: Fetched) -> Fetched:
+        """Return the response once it is known to continue the standby's log, or the error that leaves that open."""
+        track, log = flow.track, flow.log
+        if self.flows.get(track.partition) is not flow or not track.needs_search(fetched):
+            return fetched
+        if log.end_offset < track.end_offset:  # a new copier starts from the log, without the staged batches
+            raise OffsetNotAvailable(f"the source has compacted the staged records of {track.partition}")
+        while log.committed_offset < track.end_offset:
+            await self._pause()
+
+        async def read(offset: int) -> bytes:
+            for one in await self._source.fetch(leader_id, [Wanted(track.partition, offset)], wait_ms=FETCH_WAIT_MS):
+                if one.error is not None:
+                    raise one.error
+                if one.batches:
+                    track.source_end_offset = max(track.source_end_offset, one.end_offset)
+                    return one.batches
+            raise OffsetNotAvailable(f"{track.partition} has no record at offset {offset}")
+
+        offset = None
+        try:
+            if shared := range(max(log.start_offset, fetched.start_offset), track.end_offset):
+                offset = await find_difference(log.read, read, shared, lambda: track.source_end_offset)
+            elif self.seal is not None and self.seal.end_offset(*log.key) >= track.end_offset:
+                offset = await find_newer_batch(read, track.end_offset - 1, self.seal.time_ms)
+        except LogClusterError as error:
+            return Fetched(track.partition, error=error)
+        if offset is not None:
+            raise track.other_records(offset)
+        return fetched
 
     async def _take(self, flow: Flow, fetched: Fetched) -> None:
         if fetched.error is not None:

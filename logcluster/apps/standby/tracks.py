@@ -14,10 +14,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from logcluster.apps.standby.history import Fingerprint, fingerprint, is_same_batch
 from logcluster.apps.standby.source import Fetched, SourcePartition, Wanted
 from logcluster.model.errors import CorruptMessage, StandbyDiverged, StandbyRefused
 from logcluster.record.control import ControlType, build_control_batch
-from logcluster.record.header import HEADER_SIZE_BYTES, BatchHeader, check_crc, iterate_headers, read_header
+from logcluster.record.header import BatchHeader, check_crc, iterate_headers
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
 
 OWN_TOPIC: Final = "this cluster has a topic of its own with that name"
@@ -71,6 +72,7 @@ class Track:
         direct_offset: the offset after the batches that went to the log. Those from there on are staged.
         is_blocked: nothing more can be taken before the next cut or seal.
         is_overtaken: the source has deleted records since the cut that were not copied.
+        can_search: the source's earlier batches can be compared if the last one does not tell.
         has_seal: the standby has a sealed cut, which may count the log's records as unprocessed.
         needs_every_offset: compaction may have removed a tombstone that was not copied, so a gap is a divergence.
     """
@@ -86,17 +88,20 @@ class Track:
     source_end_offset: int = 0
     is_blocked: bool = False
     is_overtaken: bool = False
+    can_search: bool = False
     has_seal: bool = True
     needs_every_offset: bool = False
     _source_start_offset: int = 0
     _last_epoch: int = -1
-    _last_header: BatchHeader | None = None
+    _last: Fingerprint | None = None
     _is_rechecking: bool = False
     _has_transactions: bool = False
 
     def __post_init__(self) -> None:
         self.direct_offset = self.end_offset
         self._has_transactions = self.stable_offset < self.end_offset
+        if self.can_search and self.end_offset and not self.tail:
+            self.tail = padding_batch(self.end_offset)  # a rollback may have refilled the deleted offsets
 
     @property
     def has_reached_mark(self) -> bool:
@@ -109,8 +114,16 @@ class Track:
 
     def recheck(self) -> None:
         """Fetch the last batch again and compare it. A source that was rolled back reuses its leader epochs."""
-        last = self._last_header
-        self._is_rechecking = last is not None and last.next_offset == self.end_offset
+        has_last = self._last is not None and self._last.header.next_offset == self.end_offset
+        self._is_rechecking = has_last or (self.can_search and self.end_offset > 0)
+
+    def needs_search(self, fetched: Fetched) -> bool:
+        """Whether the response leaves open if the source still has the history that was copied."""
+        return self.can_search and self._has_same_end(fetched) is None
+
+    def other_records(self, offset: int) -> StandbyDiverged:
+        """The error for logs that differ at this offset."""
+        return self._diverged(f"has other records at offset {offset}")
 
     def aim(self, mark: int, *, is_safe: bool, start_offset: int = 0) -> None:
         """Copy up to a new cut. With `is_safe`, its markers need not wait for the seal."""
@@ -144,29 +157,42 @@ class Track:
         if fetched.start_offset > max(self.end_offset, self.cut_start_offset):
             self.is_blocked = self.is_overtaken = True
             return Taken()
+        if fetched.start_offset < self._source_start_offset and self._source_start_offset >= self.end_offset:
+            self._source_start_offset = fetched.start_offset  # it went back, so the fetch has passed over records
+            self.recheck()
+            return Taken()
         if fetched.start_offset > self.wanted().offset:
             self._source_start_offset, self._last_epoch, self.tail = fetched.start_offset, -1, b""
             self._is_rechecking = False
             if fetched.start_offset != fetched.end_offset:
                 return Taken()  # the first batch may start below the log start offset
-        if self.tail and batches:
-            self._compare(data, batches[0][1])
-        if self._is_rechecking and batches:
-            self._compare_again(batches[0][1])
+        if self._has_same_end(fetched) is False:
+            raise self.other_records(batches[0][1].base_offset)
+        if batches:
+            self.tail, self._is_rechecking = b"", False
         direct: list[bytes] = []
         staged: list[bytes] = []
         start_offset = self._source_start_offset if self._source_start_offset > self.end_offset else 0
         if start_offset and (batches or start_offset == fetched.end_offset):
             self._skip_to(min(start_offset, batches[0][1].base_offset) if batches else start_offset, direct, staged)
-        for position, header in batches:
-            if not self._take_batch(data[position : position + header.size_bytes], header, direct, staged):
-                break
+        self._take_batches(data, batches, direct, staged)
         self.is_blocked = self.is_blocked or (self._is_staging and self.end_offset >= self.mark)
         return Taken(b"".join(direct), b"".join(staged), start_offset)
 
     @property
     def _is_staging(self) -> bool:
         return self.direct_offset < self.end_offset
+
+    def _take_batches(
+        self, data: bytes, batches: Sequence[tuple[int, BatchHeader]], direct: list[bytes], staged: list[bytes]
+    ) -> None:
+        last = b""
+        for position, header in batches:
+            if not self._take_batch(batch := data[position : position + header.size_bytes], header, direct, staged):
+                break
+            last = batch
+        if last:
+            self._last = fingerprint(last)
 
     def _take_batch(self, batch: bytes, header: BatchHeader, direct: list[bytes], staged: list[bytes]) -> bool:
         base_offset, next_offset = header.base_offset, header.next_offset
@@ -189,7 +215,7 @@ class Track:
                 batch = padding_batch(next_offset)
             self._has_transactions = self._has_transactions or header.is_transactional
             self._add(batch, next_offset, staged if must_wait else direct, staged)
-        self._last_epoch, self._last_header = header.leader_epoch, header
+        self._last_epoch = header.leader_epoch
         return True
 
     def _add(self, batch: bytes, next_offset: int, preferred: list[bytes], staged: list[bytes]) -> None:
@@ -218,46 +244,12 @@ class Track:
         # The marker would show the records before it as committed, until the log start offset hides them.
         self._add(filler, offset, staged if self._has_transactions and self.has_seal else direct, staged)
 
-    def _compare(self, data: bytes, header: BatchHeader) -> None:
-        own = read_header(self.tail)
-        if header.base_offset < self.end_offset and not is_same_batch(self.tail, own, data, header):
-            raise self._diverged(f"has other records at offset {own.base_offset}")
-        self.tail = b""
-
-    def _compare_again(self, header: BatchHeader) -> None:
-        last, self._is_rechecking = self._last_header, False
-        if last is None or header.base_offset >= self.end_offset or not (last.record_count and header.record_count):
-            return  # compaction has removed it
-        is_rewritten = last.record_count != header.record_count
-        is_same = _is_same_marker(last, header) if last.is_control else is_rewritten or last.crc == header.crc
-        if _identity(last) != _identity(header) or not is_same:
-            raise self._diverged(f"has other records at offset {last.base_offset}")
+    def _has_same_end(self, fetched: Fetched) -> bool | None:
+        """`is_same_batch` for the last batch that was copied; True if no comparison is due."""
+        if not fetched.batches or self.wanted().offset >= self.end_offset:
+            return True
+        last = fingerprint(self.tail) if self.tail else self._last
+        return None if last is None else is_same_batch(last, fingerprint(fetched.batches))
 
     def _diverged(self, what: str) -> StandbyDiverged:
         return diverged(self.partition.topic, f"the source's partition {self.partition.partition} {what}")
-
-
-def is_same_batch(first: bytes, first_header: BatchHeader, second: bytes, second_header: BatchHeader) -> bool:
-    """Whether two logs can have these batches from one append. Either may have been compacted or copied since."""
-    if not (first_header.record_count and second_header.record_count):
-        return True
-    if _identity(first_header) != _identity(second_header):
-        return False
-    is_whole = first_header.record_count == second_header.record_count == first_header.last_offset_delta + 1
-    if first_header.is_control:
-        return _is_same_marker(first_header, second_header)
-    if not is_whole:
-        return True
-    return first_header.max_timestamp_ms == second_header.max_timestamp_ms and (
-        first[HEADER_SIZE_BYTES : first_header.size_bytes] == second[HEADER_SIZE_BYTES : second_header.size_bytes]
-    )
-
-
-def _is_same_marker(first: BatchHeader, second: BatchHeader) -> bool:
-    """A producer keeps its ID through a rollback of the source, so only their times tell its markers apart."""
-    return first.max_timestamp_ms == second.max_timestamp_ms or min(first.max_timestamp_ms, second.max_timestamp_ms) < 0
-
-
-def _identity(header: BatchHeader) -> tuple[int, ...]:
-    producer_id = header.producer_id % RESTORED_PRODUCER_ID_MIN
-    return header.base_offset, header.next_offset, header.is_control, producer_id, header.base_sequence

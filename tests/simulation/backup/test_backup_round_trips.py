@@ -5,7 +5,7 @@ import random
 from unittest import mock
 
 import pytest
-from support.sim.backups import EAGER, folder, log_of, logs_of, play, send
+from support.sim.backups import EAGER, folder, log_of, logs_of, play, send, until_removed
 
 from logcluster.apps.backup import (
     appending,
@@ -199,6 +199,32 @@ def test_records_that_a_rollback_to_a_cold_copy_replaced_are_not_reused(tmp_path
 
     play(source)
     assert [record[3] for record in restored(tmp_path)["a", 0][2]] == [b"both"] + [b"instead"] * count
+
+
+@pytest.mark.parametrize("removal", ["compacted", "deleted"])
+def test_a_rollback_is_harmless_if_the_last_batch_of_the_earlier_backup_is_gone(tmp_path, removal):
+    async def source(world, client):
+        node = world.nodes[0]
+        config = {"cleanup.policy": "compact", "segment.ms": 1_000, "min.cleanable.dirty.ratio": 0.01}
+        await client.admin.create_topic("a", partitions=1, config=config if removal == "compacted" else {})
+        await node.stop()
+        for copy, keys in [(node.copy_disk(), "ok"), (node.copy_disk(), "nkkz")]:
+            node.restore_disk(copy, with_quorum=True)
+            node.start()
+            await world.sleep_ms(5_000)
+            for key in keys:
+                await send(client, "a", [keys.encode()], key=key.encode())
+                await world.sleep_ms(1_500)
+            if removal == "deleted":
+                await client.admin.delete_records({("a", 0): len(keys) - 2})
+            if keys != "ok":
+                await until_removed(world, client, "a", 1)
+            await create_backup(client, folder(tmp_path))
+            logs = await logs_of(client)
+            await node.stop()
+        return logs
+
+    assert play(source, settings=EAGER) == restored(tmp_path)
 
 
 def test_a_producer_that_outlives_a_rollback_keeps_its_id_to_itself():

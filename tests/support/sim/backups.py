@@ -43,6 +43,15 @@ async def send(client, topic, values, *, partition=0, **options):
             await producer.send(topic, value, partition=partition, **options)
 
 
+async def until_removed(world, client, topic, offset):
+    """Wait until the first partition has no record at this offset."""
+    for _ in range(120):
+        if all(record[0] != offset for record in (await log_of(client, topic))[2]):
+            return
+        await world.sleep_ms(1_000)
+    raise AssertionError(f"offset {offset} is still there")
+
+
 async def log_of(client, topic, partition=0):
     """The start offset, the end offset, and every record and marker as (offset, time, key, value, attributes)."""
     start = (await client.admin.list_offsets(topic, "earliest"))[partition]
