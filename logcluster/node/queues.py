@@ -93,9 +93,7 @@ class Queues(Component):
         context.replicas.hosted.on_leadership = self.supervisors.on_leadership
         self.everywhere = AllQueues(context.channels, image=context.image, pauses=context.lifecycle.pauses)
         self._scope = TaskScope("queues", on_fault=context.on_fault)
-        guard = RetentionGuard(
-            self.host, states=self.states, has_queues=self._has_queues, clock=clock, scope=self._scope
-        )
+        guard = RetentionGuard(self.host, has_queues=self._has_queues, clock=clock, scope=self._scope)
         guard.on_release = context.replicas.watch_retention(guard.release)
         context.settings.watch(lambda current: current.groups, partial(self._reconfigure, coordinator))
 

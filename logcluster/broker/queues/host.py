@@ -272,6 +272,21 @@ class LocalQueues:
             return None
         return self.group(group).open(leadership)
 
+    async def dependents(
+        self, leadership: Leadership, *, excluded: str = "", timeout_ms: int
+    ) -> list[QueuePartitionDriver]:
+        """Load every queue that needs a partition's records. Raises as `existing`. Cancellation: atomic.
+
+        A queue has no state yet in a partition that was added while it had no workers, but it has in the first one.
+        """
+        topic_id, index = leadership.replica.topic_id_partition
+        groups = await self.groups_of(leadership, timeout_ms=timeout_ms)
+        if index:
+            groups = [*groups, *await self._environment.states.groups_of(topic_id, 0, timeout_ms=timeout_ms)]
+        if leadership.is_over:
+            raise NotLeaderOrFollower(topic=leadership.replica.topic, partition=index)
+        return [self.group(group).open(leadership) for group in dict.fromkeys(groups) if group != excluded]
+
     async def _exists(self, group: str, leadership: Leadership, *, timeout_ms: int) -> bool:
         if self.loaded(group, leadership) is not None:
             return True

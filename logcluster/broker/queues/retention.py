@@ -16,7 +16,6 @@ from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.reading import STORE_ERRORS
 from logcluster.broker.queues.stalls import read_failure
-from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
@@ -62,13 +61,11 @@ class RetentionGuard:
         self,
         queues: LocalQueues,
         *,
-        states: QueueStates,
         has_queues: Callable[[], bool],
         clock: Clock,
         scope: TaskScope,
     ) -> None:
         self._queues = queues
-        self._states = states
         self._has_queues = has_queues
         self.on_release: Callable[[Partition], None] = lambda _: None
         self._clock = clock
@@ -119,21 +116,15 @@ class RetentionGuard:
             del self._holds[key]
 
     async def _is_free(self, partition: Partition, hold: _Hold) -> bool:
-        topic_id, index = partition.topic_id_partition
-        groups = await self._states.groups_of(topic_id, index, timeout_ms=TIMEOUT_MS)
-        if not groups:
-            return True
         leadership = partition.leadership
         if leadership is None:
             return False  # the leader does it
-        return all([await self._has_done(group, leadership, hold) for group in groups])
+        queues = await self._queues.dependents(leadership, timeout_ms=TIMEOUT_MS)
+        return all([await self._has_done(queue, leadership, hold) for queue in queues])
 
-    async def _has_done(self, group: str, leadership: Leadership, hold: _Hold) -> bool:
-        queue = await self._queues.existing(group, leadership, timeout_ms=TIMEOUT_MS)
-        if queue is None:
-            return True
+    async def _has_done(self, queue: QueuePartitionDriver, leadership: Leadership, hold: _Hold) -> bool:
         core = await queue.require_core(timeout_ms=TIMEOUT_MS)
-        self._queues.group(group)  # stays awake
+        self._queues.group(queue.name.group)  # stays awake
         failures = read_failure(queue), queue.dead_letter_failure
         is_store_down = any(isinstance(failure, RemoteStorageUnavailable) for failure in failures)
         owes_letters = core.describe().archiving_count and not any(isinstance(one, STORE_ERRORS) for one in failures)

@@ -104,10 +104,8 @@ class FinishedDeletion:
         assert self._stored_offset is not None
         offset = self._pass_grace(self._stored_offset)
         if offset > replica.start_offset:
-            for group in await self._queues.groups_of(leadership, timeout_ms=TIMEOUT_MS):
-                if group != self._group:
-                    other = await self._queues.existing(group, leadership, timeout_ms=TIMEOUT_MS)
-                    offset = offset if other is None else min(offset, await _stored_oldest_offset(other))
+            for other in await self._queues.dependents(leadership, excluded=self._group, timeout_ms=TIMEOUT_MS):
+                offset = min(offset, await _stored_oldest_offset(other))
         if not self._is_over and not leadership.is_over:
             self._delete(offset)
 

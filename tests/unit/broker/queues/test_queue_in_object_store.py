@@ -262,9 +262,7 @@ async def test_retention_outwaits_a_store_that_is_down_but_not_a_damaged_object(
         bench.queues.end_session("g", "w1")
         bench.produce(b"a")
         store = Store(bench, fault)
-        guard = RetentionGuard(
-            bench.queues, states=bench.keeper, has_queues=lambda: True, clock=bench.clock, scope=scope
-        )
+        guard = RetentionGuard(bench.queues, has_queues=lambda: True, clock=bench.clock, scope=scope)
         released = []
         guard.on_release = lambda partition: released.append(guard.release(partition, 1))
         assert guard.release(bench.partition, 1) == 0

@@ -21,9 +21,7 @@ class Retention:
 
     def __init__(self, bench: QueueBroker, scope: TaskScope, *, has_queues: bool = True) -> None:
         self.bench = bench
-        self.guard = RetentionGuard(
-            bench.queues, states=bench.keeper, has_queues=lambda: has_queues, clock=bench.clock, scope=scope
-        )
+        self.guard = RetentionGuard(bench.queues, has_queues=lambda: has_queues, clock=bench.clock, scope=scope)
         self.guard.on_release = self._on_release
         self.end_offset = 0
 
