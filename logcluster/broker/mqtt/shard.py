@@ -60,7 +60,7 @@ class SessionShard:
             writer.journal, self._load_chunks, self._on_due, self._on_progress, gap=time_gap(self._clock)
         )
         forwarding = Forwarding(writer.journal, self._on_staged)
-        self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage)
+        self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage, access.topics.reroute)
         self.dispatching = Dispatching(access, retained, writer, self.sessions)
         self.following = self.dispatching.following
         self.evictions = Evictions(access, self.sessions, scope)
@@ -74,12 +74,12 @@ class SessionShard:
 
     async def start(self) -> None:
         async for key, record in self.writer.load():
-            if key == records.CURSORS:
-                self.following.cursors.restore(record)
+            if key in (records.CURSORS, records.MAPS):
+                self.following.restore(record)
             else:
                 self.sessions.restore(key, record)
         if not self.sessions.index.is_empty:
-            self.following.start()
+            self.following.resume()
         for work in (
             self.writer.run,
             self.dispatching.dispatch,
