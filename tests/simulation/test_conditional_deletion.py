@@ -1,6 +1,7 @@
 """The conditions of a queue's deletion still hold when it takes effect."""
 
 import asyncio
+from functools import partial
 
 import pytest
 from support.sim.consuming_scene import play
@@ -85,7 +86,8 @@ def test_a_queue_accepts_messages_again_after_its_deletion_was_refused(monkeypat
     play(script, brokers=1)
 
 
-def test_a_message_that_is_being_replicated_prevents_the_deletion():
+@pytest.mark.parametrize("is_after_count", [False, True])
+def test_a_message_that_is_being_replicated_prevents_the_deletion(is_after_count):
     async def script(scene):
         await scene.declare()
         leader, follower = scene.leader, scene.world.nodes[scene.others[0]]
@@ -96,8 +98,9 @@ def test_a_message_that_is_being_replicated_prevents_the_deletion():
             sent = asyncio.ensure_future(producer.send(scene.queue.topic, b"kept"))
             await scene.world.sleep_ms(100)
             assert not sent.done()
+            last_step = partial(scene.consuming(leader).delete_if, scene.queue, empty=True, unused=False)
             with pytest.raises(PreconditionFailed, match="not empty"):
-                await delete(scene, leader, if_empty=True)
+                await (scene.on(leader, last_step) if is_after_count else delete(scene, leader, if_empty=True))
             follower.resume()
             await sent
 
