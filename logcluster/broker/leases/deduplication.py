@@ -70,7 +70,8 @@ class RecentIds:
 
     def forget_old(self) -> None:
         replica = self._leadership.replica
-        self.ids.forget_before(replica.clock.now_ms() - replica.config.message_deduplication_ms)
+        clock = replica.clock
+        self.ids.forget_older(replica.config.message_deduplication_ms, clock.monotonic_ms(), clock.now_ms())
 
     async def load(self, disk: DiskExecutor) -> None:
         """Read the IDs of the window from the log. After a failure, it can be repeated."""
@@ -78,11 +79,15 @@ class RecentIds:
         end_offset, wall_ms = replica.log.log_end_offset, replica.clock.now_ms()
         try:
             since_ms = max(0, wall_ms - replica.config.message_deduplication_ms)
+            # The age of a record from the future is unknown, and a duplicate is better than a dropped message.
+            until_ms = stamp_ms(replica.clock) + replica.config.message_deduplication_ms
             offset = await find_recent(replica, since_ms, disk, end_offset=end_offset)
             while (offset := max(offset, replica.start_offset)) < end_offset and not self._leadership.is_over:
                 found, offset = await _read_ids(replica, offset, end_offset, disk)
                 for digest, record_offset, timestamp_ms in found:
-                    self.ids.add(digest, record_offset, min(timestamp_ms, wall_ms))
+                    if since_ms <= timestamp_ms <= until_ms:
+                        self.ids.add(digest, record_offset, min(timestamp_ms, wall_ms))
+            self.ids.mark(end_offset, replica.clock.monotonic_ms())
             self.is_loaded = True
         except LogClusterError as error:
             self.failure = error.with_traceback(None)
@@ -204,6 +209,7 @@ def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, Decode
         appended = leadership.append(data, header, acks_all=True)
         for offset, digest in enumerate(digests, appended.base_offset):
             ids.add(digest, offset, max(wall_ms, appended.log_append_time_ms))
+        ids.mark(replica.log.log_end_offset, replica.clock.monotonic_ms())
 
 
 async def _read_ids(replica: Replica, offset: int, end_offset: int, disk: DiskExecutor) -> tuple[list[_SeenId], int]:

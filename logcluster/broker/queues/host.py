@@ -341,6 +341,10 @@ class LocalQueues:
         """Count the records that wait to be dead-lettered, or may do so. Raises as `counts`. Cancellation: atomic."""
         return await waiting.count_letters(self.open(group, item), self._environment, timeout_ms=STATE_TIMEOUT_MS)
 
+    async def newest_expiring_ms(self, group: str, item: NamesPartition) -> int | None:
+        """The log's newest timestamp, or None if no record near the head has a time to live. Raises as `counts`."""
+        return await waiting.newest_expiring_ms(self.open(group, item), self._environment, timeout_ms=STATE_TIMEOUT_MS)
+
     async def purge(self, group: str, item: NamesPartition, *, timeout_ms: int = STATE_TIMEOUT_MS) -> int:
         """Finish the records that `counts` calls ready, and return their number when that is stored.
 

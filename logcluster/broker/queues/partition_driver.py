@@ -47,6 +47,8 @@ log = get_logger("queues")
 RETURN_MS: Final = 1_000
 """How long a new leader waits for workers to come back with what they hold."""
 COMMIT_PAUSE_MS: Final = 5
+TIMER_MS_MAX: Final = 60_000
+"""A correction of the cluster time can bring a deadline forward."""
 EARLY_MAX: Final = 10_000
 """Calls that wait until a queue is loaded, or has read their records."""
 
@@ -593,7 +595,8 @@ class QueuePartitionDriver:
         clock = self._environment.clock
         now_ms = clock.monotonic_ms()
         core.set_gap(time_gap(clock))
-        self._timer.set(core.next_deadline_ms(now_ms, clock.now_ms()), now_ms, self._on_timer)
+        if (deadline_ms := core.next_deadline_ms(now_ms, clock.now_ms())) is not None:
+            self._timer.set(min(deadline_ms, now_ms + TIMER_MS_MAX), now_ms, self._on_timer)
 
     def _on_timer(self) -> None:
         if self.core is None or self.is_over:

@@ -10,6 +10,7 @@ from typing import Final
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.replication.reads import find_max_timestamp
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.waiting import RecordCounts
 from logcluster.model.errors import LeaderNotAvailable, RequestTimedOut
@@ -33,6 +34,16 @@ async def count_letters(queue: QueuePartitionDriver, environment: Environment, *
     core = await queue.require_core(timeout_ms=timeout_ms)
     # Until the head of the queue has been read, any of the ready records may have expired.
     return core.describe().archiving_count + (0 if core.waiting.read_count else ready_count)
+
+
+async def newest_expiring_ms(queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int) -> int | None:
+    """See `LocalQueues.newest_expiring_ms`."""
+    await count(queue, environment, timeout_ms=timeout_ms)  # reads the head of the queue
+    core, replica = await queue.require_core(timeout_ms=timeout_ms), queue.leadership.replica
+    if not core.waiting.has_expiries:
+        return None
+    newest = await find_max_timestamp(replica, environment.disk, end_offset=replica.high_watermark)
+    return None if newest is None else newest.timestamp_ms
 
 
 async def purge(

@@ -394,7 +394,8 @@ class Backlog:
     def move_delays(self, by_ms: int) -> None:
         """The wall clock was set ahead by so much, or back."""
         for history in self.delivery_states.kept.values():
-            if history.not_before_ms:
+            # Before the first delivery, the time is the record's own, which no jump may postpone.
+            if history.not_before_ms and (by_ms < 0 or history.delivery_count):
                 history.not_before_ms = max(1, history.not_before_ms + by_ms)
                 self.delivery_states.change(history)
         self._order_delays()

@@ -67,6 +67,11 @@ class WaitingRecords:
         """From this offset on, the queue does not know which offsets have records."""
         return self._backlog.window.start_offset + self._backlog.window.length
 
+    @property
+    def has_expiries(self) -> bool:
+        """Whether an unfinished record that has been read has a time to live."""
+        return self._backlog.has_expiries
+
     def has_expired(self, wall_ms: int) -> bool:
         """Whether more records have expired than the last call of `expire` has ended."""
         return self._backlog.is_due(wall_ms)

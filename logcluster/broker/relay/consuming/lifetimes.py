@@ -12,6 +12,7 @@ import heapq
 from collections.abc import Callable
 from typing import Final
 
+from logcluster.broker.cluster_clock import expiry_ms
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.standby_topics import standby_source_of
@@ -28,13 +29,15 @@ CHECK_PAUSE_MS: Final = 20
 
 
 class _Lifetime:
-    __slots__ = ("check_ms", "doubt_until_ms", "leader_epoch", "queue", "used_ms")
+    __slots__ = ("check_ms", "doubt_until_ms", "leader_epoch", "newest_ms", "queue", "used_ms")
 
     def __init__(self, queue: NamedQueue) -> None:
         self.queue = queue
         self.leader_epoch: int | None = None
         """None while another broker leads the queue."""
         self.used_ms = 0
+        self.newest_ms: int | None = None
+        """The newest timestamp in the queue when it first looked expired."""
         self.doubt_until_ms: int | None = None
         self.check_ms: int | None = None
 
@@ -146,7 +149,7 @@ class Lifetimes:
         """Restart a queue's `expires_ms`."""
         lifetime = self._lifetimes.get(topic_id)
         if lifetime is not None and lifetime.queue.options.expires_ms is not None:
-            lifetime.used_ms = self._environment.clock.monotonic_ms()
+            lifetime.used_ms, lifetime.newest_ms = self._environment.clock.monotonic_ms(), None
             self.check_in(topic_id, lifetime.queue.options.expires_ms)
 
     def has_expired(self, topic_id: TopicId) -> bool:
@@ -158,6 +161,18 @@ class Lifetimes:
         if remaining_ms > 0:
             self.check_in(topic_id, remaining_ms)
         return remaining_ms <= 0
+
+    def awaits_messages(self, topic_id: TopicId, newest_ms: int) -> bool:
+        """Return whether an expired queue's messages are younger than `expires_ms`. Later messages do not count.
+
+        A wrong clock postpones the expiry of messages, but not that of their queue.
+        """
+        lifetime = self._lifetimes.get(topic_id)
+        if lifetime is None or lifetime.queue.options.expires_ms is None:
+            return False
+        if lifetime.newest_ms is None:
+            lifetime.newest_ms = newest_ms
+        return expiry_ms(self._environment.clock) < lifetime.newest_ms + lifetime.queue.options.expires_ms
 
     def check_in(self, topic_id: TopicId, delay_ms: int) -> None:
         """Check a queue after this time at the latest."""

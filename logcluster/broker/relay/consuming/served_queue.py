@@ -455,7 +455,10 @@ class ServedQueue:
             if self._queue.is_auto_delete and not (self._dispatch and self._dispatch.consumers):
                 self._lifetimes.check_in(self.topic_id, WORKER_CHECK_MS)
         elif self._lifetimes.has_expired(self.topic_id):
-            await self._delete("expired")
+            if await self._awaits_letters():
+                self._lifetimes.check_in(self.topic_id, RETRY_MS)
+            else:
+                await self._delete("expired")
         elif self._queue.is_auto_delete and await self._had_consumer():
             await self._delete("auto-delete")
         self._is_check_due = False
@@ -469,10 +472,16 @@ class ServedQueue:
         is_attaching = any(holder.is_consumer for _, operation in self._attaching for holder in operation.holders)
         return is_attaching or any(one is not None and one.kind == Operation.KIND_CONSUME for _, one in self._inbox)
 
+    @property
+    def _may_owe_letters(self) -> bool:
+        replica = self._leadership.replica
+        has_records = replica.start_offset < replica.log.log_end_offset
+        return has_records and self._queue.options.dead_letter_exchange is not None
+
     async def _count_letters(self, wait_ms: int) -> int:
         """Count the messages that the queue owes to its dead-letter exchange, after waiting for them to be stored."""
         clock, replica = self._environment.clock, self._leadership.replica
-        if self._queue.options.dead_letter_exchange is None or replica.start_offset >= replica.log.log_end_offset:
+        if not self._may_owe_letters:
             return 0
         deadline_ms, partition = clock.monotonic_ms() + wait_ms, _Partition(replica.topic, 0, self.topic_id)
         while (count := await self._environment.queues.letter_count(replica.topic, partition)) and (
@@ -480,6 +489,14 @@ class ServedQueue:
         ):
             await clock.sleep_ms(LETTERS_PAUSE_MS)
         return count
+
+    async def _awaits_letters(self) -> bool:
+        """Whether an expired queue has messages that may still expire into its dead-letter exchange."""
+        queues, replica = self._environment.queues, self._leadership.replica
+        if not self._may_owe_letters or self._lifetimes.is_in_doubt(self.topic_id):
+            return False
+        newest_ms = await queues.newest_expiring_ms(replica.topic, _Partition(replica.topic, 0, self.topic_id))
+        return newest_ms is not None and self._lifetimes.awaits_messages(self.topic_id, newest_ms)
 
     async def _had_consumer(self) -> bool:
         key = QueuePartitionKey(self._queue.topic, self.topic_id, 0)
