@@ -7,8 +7,10 @@ from contextlib import suppress
 
 from logcluster.apps.routing.entries import EntryKey, ends_of, key_of
 from logcluster.client.admin.routing import RoutingAdmin
+from logcluster.core.catalog.matchers import DirectMatcher, TopicMatcher
+from logcluster.core.catalog.validation import PREDECLARED
 from logcluster.model.errors import BackupRefused, UnsupportedVersion
-from logcluster.model.routing.entries import Definitions, NamedQueue
+from logcluster.model.routing.entries import Binding, Definitions, NamedQueue
 
 
 async def check_letter_routes(
@@ -52,9 +54,27 @@ def _first_hop(queue: NamedQueue) -> EntryKey | None:
 
 
 def _receivers(queue: NamedQueue, *definitions: Definitions) -> list[str]:
-    """The topics of the queues that the dead letters can reach, whatever their routing keys."""
-    edges = [ends_of(binding) for some in definitions for binding in some.bindings]
+    """The topics of the queues that the dead letters can reach."""
+    key = queue.options.dead_letter_routing_key
+    exchanges = [one for some in definitions for one in some.exchanges if one.virtual_host == queue.virtual_host]
+    types = {**PREDECLARED, **{one.name: one.type for one in exchanges}}
+    edges = [
+        ends_of(one) for some in definitions for one in some.bindings if _may_match(one, types.get(one.source), key)
+    ]
+    edges += [
+        (key_of(one), EntryKey("exchange", one.virtual_host, alternate))
+        for one in exchanges
+        if isinstance(alternate := one.arguments.get("alternate-exchange"), str)
+    ]
     reached = {_first_hop(queue)}
     while more := {destination for source, destination in edges if source in reached} - reached:
         reached |= more
     return sorted({one.topic for some in definitions for one in some.queues if key_of(one) in reached})
+
+
+def _may_match(binding: Binding, exchange_type: str | None, routing_key: str | None) -> bool:
+    if routing_key is None or exchange_type not in ("direct", "topic"):
+        return True
+    matcher = DirectMatcher() if exchange_type == "direct" else TopicMatcher()
+    matcher.add(b"", binding)
+    return binding in matcher.match([routing_key], dict)

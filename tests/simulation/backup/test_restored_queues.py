@@ -152,3 +152,23 @@ def test_the_clock_of_the_restoring_machine_does_not_expire_messages(stores):
                 assert [one.value for one in await queue.read(1, timeout_ms=1_500)] == [b"job"]
 
     play(target)
+
+
+@pytest.mark.parametrize(("exchange", "pattern"), [("amq.direct", "jobs.due"), ("amq.topic", "jobs.*")])
+def test_a_binding_for_another_key_is_no_route(exchange, pattern):
+    async def script(_world, client):
+        routing, store = client.admin.routing, MemoryStore()
+        for name, key in (("dead", pattern), ("other", "other")):
+            await routing.declare_queue(NamedQueue(name=name))
+            await routing.bind(Binding(source=exchange, destination=name, routing_key=key))
+        arguments = {"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "jobs.due"}
+        await routing.declare_queue(NamedQueue(name="retry", arguments=arguments))
+        await send(client, "amqp.retry", [b"job"])
+        await create_backup(client, store)
+        for name in ("retry", "dead"):
+            await routing.delete_queue(name)
+        with pytest.raises(BackupRefused) as refusal:
+            await restore_backup(client, store, topics=["amqp.retry"])
+        assert "`--topic amqp.dead`" in refusal.value.hint
+
+    play(script)
