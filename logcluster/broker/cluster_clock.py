@@ -58,13 +58,17 @@ def stamp_ms(clock: Clock) -> int:
     return clock.stamp_ms()
 
 
+def is_certain(clock: Clock) -> bool:
+    """False while this node may be the one whose time is wrong."""
+    if not isinstance(clock, ClusterTimeClock):
+        return True
+    time = clock.time
+    return time.is_established and not time.is_in_doubt and (time.is_confirmed or not clock.is_skewed)
+
+
 def certain_ms(clock: Clock) -> int:
-    """The time by which clients correct their clocks, or 0 while this node may be the one that is wrong."""
-    if isinstance(clock, ClusterTimeClock):
-        time = clock.time
-        if not time.is_established or time.is_in_doubt or (clock.is_skewed and not time.is_confirmed):
-            return 0
-    return clock.now_ms()
+    """The time by which clients correct their clocks, or 0 if it is not certain."""
+    return clock.now_ms() if is_certain(clock) else 0
 
 
 def time_gap(clock: Clock) -> range:

@@ -168,6 +168,8 @@ class QueueProgress:
         had_consumer: a consumer of the relay has subscribed at some time.
         leases: further tracked records, which are in their first lease; see `core.queues.lease_runs`.
         lease_key: the secret that signs receipts; empty if there has been no lease.
+        message_ttl_ms: the topic's time to live on which the stored expiry times are based; 0 if there is none or it
+            is unknown, and -1 while they are being changed.
     """
 
     start_offset: int
@@ -183,6 +185,7 @@ class QueueProgress:
     had_consumer: bool = False
     leases: bytes = b""
     lease_key: bytes = field(default=b"", repr=False)
+    message_ttl_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -110,6 +110,7 @@ def progress_to_message(progress: QueueProgress) -> pb.QueueProgressValue:
         had_consumer=progress.had_consumer,
         leases=progress.leases,
         lease_key=progress.lease_key,
+        message_ttl_ms=progress.message_ttl_ms,
         dead_letters=None
         if letters is None
         else pb.DeadLetterBatch(
@@ -144,6 +145,7 @@ def progress_from_message(message: pb.QueueProgressValue) -> QueueProgress:
         had_consumer=message.had_consumer,
         leases=message.leases,
         lease_key=message.lease_key,
+        message_ttl_ms=message.message_ttl_ms,
         dead_letters=None
         if letters is None
         else DeadLetterBatch(

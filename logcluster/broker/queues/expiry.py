@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.record.queue_records import CutBatch, timestamps_of
@@ -15,6 +16,7 @@ GRACE_MS: Final = 100
 """How long a record with a time to live of 0 is kept for a worker that has asked for it."""
 FRESH_MS: Final = 1_000
 """Such a record must be read this soon after its timestamp, or the worker was not waiting when it arrived."""
+_ALL_TIMES: Final = range(1, EXPIRY_MS_MAX)
 
 
 class MessageExpiry:
@@ -46,6 +48,21 @@ class MessageExpiry:
         """The topic's time to live for this queue, and the earliest time at which any time to live starts."""
         config = self._replica.config
         return (config.queue_message_ttl_ms, config.queue_message_ttl_start_ms) if self.is_topics_queue else (None, 0)
+
+    @property
+    def gap(self) -> range:
+        """The expiry times that do not count as passed. Until a longer time to live is applied, that is all."""
+        applied_ms, ttl_ms = self.applied_rule[0], self.rule[0]
+        is_longer = applied_ms is not None and (ttl_ms is None or ttl_ms > applied_ms)
+        return _ALL_TIMES if is_longer else time_gap(self._clock)
+
+    def resume(self, core: QueuePartitionState) -> None:
+        """Continue with stored expiry times. The rule may have changed since they were written."""
+        ttl_ms, start_ms = self.rule
+        if core.has_expiries and core.message_ttl_ms:
+            self.applied_rule = core.message_ttl_ms, start_ms
+        else:
+            core.message_ttl_ms = ttl_ms or 0
 
     def times(self, cut: CutBatch) -> Sequence[tuple[int, int]]:
         """The offset and expiry time of each record of a batch that expires."""

@@ -142,7 +142,7 @@ class LogReader:
         elif self.window.size_bytes:
             self.window.follow(self.window.generation, min(core.unfinished(0, 1), default=core.read_offset))
         if self._expiry.applied_rule != self._expiry.rule and not self._is_retiming:
-            self._is_retiming = True
+            self._is_retiming, core.message_ttl_ms = True, -1
             core.rescan()
             self.require_scan()
             self._environment.scope.spawn(self._retime(core), name=f"retime-{self._replica.index}")
@@ -154,7 +154,8 @@ class LogReader:
             while not self._is_over:
                 offsets = core.unfinished(from_offset, COMPACTED_AT_ONCE_COUNT_MAX)
                 if not offsets or offsets[0] >= end_offset:
-                    self._expiry.applied_rule = rule
+                    self._expiry.applied_rule, core.message_ttl_ms = rule, rule[0] or 0
+                    self._on_records()
                     return
                 portions: list[Portion] = []
                 left = await self._read_again(offsets, portions, [])

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from logcluster.broker.cluster_clock import time_gap
+from logcluster.broker.cluster_clock import is_certain
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.events import QueueEvents
@@ -172,7 +172,8 @@ class QueuePartitionDriver:
             first_partition_count=beginning.first_partition_count,
             idle_ms_max=environment.idle_ms_max,
         )
-        core.set_gap(time_gap(environment.clock))
+        self._expiry.resume(core)
+        self._follow_time(core)
         self.reader.core = core
         self.reader.require_scan()
         self._writer = StateWriter(
@@ -594,9 +595,13 @@ class QueuePartitionDriver:
         self.changed.notify()
         clock = self._environment.clock
         now_ms = clock.monotonic_ms()
-        core.set_gap(time_gap(clock))
+        self._follow_time(core)
         if (deadline_ms := core.next_deadline_ms(now_ms, clock.now_ms())) is not None:
             self._timer.set(min(deadline_ms, now_ms + TIMER_MS_MAX), now_ms, self._on_timer)
+
+    def _follow_time(self, core: QueuePartitionState) -> None:
+        core.set_gap(self._expiry.gap)
+        core.set_time_certain(is_certain(self._environment.clock))
 
     def _on_timer(self) -> None:
         if self.core is None or self.is_over:

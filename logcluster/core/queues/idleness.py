@@ -24,17 +24,18 @@ class Idleness:
         is_changed: since it was written.
     """
 
-    __slots__ = ("expired_count", "idle_ms_max", "is_changed", "since_ms")
+    __slots__ = ("expired_count", "idle_ms_max", "is_changed", "is_time_certain", "since_ms")
 
     def __init__(self, progress: QueueProgress, idle_ms_max: int) -> None:
         self.idle_ms_max = idle_ms_max
         self.since_ms = progress.idle_since_ms
         self.expired_count = progress.idle_expired_count
         self.is_changed = False
+        self.is_time_certain = True
 
     def begin(self, wall_ms: int) -> None:
         """The queue is idle now; it may have been before."""
-        if not self.since_ms:
+        if not self.since_ms and self.is_time_certain:
             self.since_ms, self.is_changed = wall_ms, True
 
     def end(self) -> None:
@@ -50,6 +51,6 @@ class Idleness:
 
     def is_abandoned(self, wall_ms: int, expired_count_max: int) -> bool:
         """Whether the queue has been idle for too long, or has dead-lettered too many records while idle."""
-        if not self.since_ms:
+        if not self.since_ms or not self.is_time_certain:
             return False
         return wall_ms - self.since_ms >= self.idle_ms_max or self.expired_count >= expired_count_max

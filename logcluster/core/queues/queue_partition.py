@@ -103,6 +103,7 @@ class QueuePartitionState:
         )
         self._first_partition_count = progress.first_partition_count
         self._idleness = Idleness(progress, idle_ms_max)
+        self.message_ttl_ms = progress.message_ttl_ms
         self.log_start_offset = 0
         self._expiring_offset = 0
         """Retention is about to delete the records below this offset."""
@@ -705,6 +706,10 @@ class QueuePartitionState:
 
     # Expiry.
 
+    def set_time_certain(self, is_certain: bool) -> None:
+        """The time without workers is neither started nor judged by a clock that may be wrong."""
+        self._idleness.is_time_certain = is_certain
+
     def set_idle_ms_max(self, idle_ms_max: int) -> None:
         """Change the time after which a queue without workers is abandoned."""
         self._idleness.idle_ms_max = idle_ms_max
@@ -875,6 +880,7 @@ class QueuePartitionState:
             had_consumer=self.relayed.had_consumer,
             leases=leases,
             lease_key=self.leases.key,
+            message_ttl_ms=self.message_ttl_ms,
         )
         return QueueStateChange(progress=progress, records=records, removed_offsets=removed_offsets)
 

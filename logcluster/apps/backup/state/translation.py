@@ -188,4 +188,5 @@ def _clamped(progress: QueueProgress, end_offset: int) -> QueueProgress:
         first_partition_count=progress.first_partition_count,
         reserved_offset=min(progress.reserved_offset, end_offset),
         leases=runs_below(progress.leases, end_offset),
+        message_ttl_ms=progress.message_ttl_ms,
     )

@@ -1,0 +1,35 @@
+"""A longer time to live applies to stored expiry times too, even if the leader fails before it has rewritten them."""
+
+import asyncio
+
+import pytest
+from support.sim import backups
+
+from logcluster.broker.queues.log_reader import LogReader
+
+
+@pytest.mark.parametrize("reading_s", [0, 10])
+def test_the_next_leader_applies_a_longer_time_to_live(monkeypatch, reading_s):
+    retime = LogReader._retime
+
+    async def retime_slowly(*args):
+        await asyncio.sleep(reading_s)
+        await retime(*args)
+
+    monkeypatch.setattr(LogReader, "_retime", retime_slowly)
+
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1, config={"queue.group": "g", "queue.message.ttl.ms": 8_000})
+        await backups.send(client, "t", [b"kept"])
+        async with client.queue("t", group="g") as queue:
+            await queue.nack(await queue.read(1, timeout_ms=2_000), delay_ms=5_000)
+        with monkeypatch.context() as patch:
+            patch.setattr(LogReader, "follow_queue", lambda _: None)
+            await client.admin.alter_topic("t", {"queue.message.ttl.ms": 3_600_000})
+            world.nodes[0].crash()
+        world.nodes[0].start()
+        await asyncio.sleep(10)
+        async with client.queue("t", group="g") as queue:
+            assert [job.value for job in await queue.read(1, timeout_ms=2_000)] == [b"kept"]
+
+    backups.play(script)
