@@ -15,11 +15,12 @@ from logcluster.broker.catalog.replica import CatalogReplica
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.catalog import validation
-from logcluster.core.catalog.cloud_entries import Alter, CloudChange, CloudEntry, Delete
+from logcluster.core.catalog.cloud_entries import Alter, CloudChange, CloudEntry, Create, Delete
 from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue
 from logcluster.core.catalog.leases import LEASE_MS
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
 from logcluster.core.metadata.feature_levels import CATALOG_LEVEL
+from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, RequestTimedOut
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, Exchange, NamedQueue, Owner
 from logcluster.runtime.scope import TaskScope
@@ -149,6 +150,8 @@ class CatalogClient:
         ):
             check_same_queue(queue, current)
             return current
+        if owner is not None and queue.owner is None:  # a connection's durable queue
+            check_not_standby(self._metadata.image, queue.topic)
         response = await self._change(Change(declare_queue=entries.queue_to_proto(queue)), owner)
         stored = entries.queue_from_proto(response.queue)
         known = self._view.queue(queue.virtual_host, queue.name)
@@ -161,6 +164,8 @@ class CatalogClient:
 
     async def change_cloud_queue(self, entry: CloudEntry, change: CloudChange) -> CloudEntry:
         await self.ready()
+        if isinstance(change, Create):
+            check_not_standby(self._metadata.image, entry.topic)
         request = Change(cloud_queue=cloud_queues.change_to_proto(entry.name, entry.id, change))
         response = await self._change(request, is_destructive=isinstance(change, Alter | Delete))
         return cloud_queues.entry_from_proto(response.cloud_queue) if response.HasField("cloud_queue") else entry

@@ -13,7 +13,7 @@ from typing import Final, cast
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.named_queues import check_automatic_topic
+from logcluster.core.metadata.named_queues import check_automatic_topic, check_not_standby
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidTopic, LogClusterError, TopicAlreadyExists
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC, is_internal
@@ -124,6 +124,8 @@ class AutomaticTopics:
     async def _make(self, caller: Caller, names: list[str]) -> None:
         request = CreateTopics(topics=tuple(NewTopic(name=name, partitions=self._partitions) for name in names))
         try:
+            for name in names:
+                check_not_standby(self._image(), name)
             results = cast(tuple[TopicResult, ...], await self._changes.change(caller, request))
         except LogClusterError as error:
             self._log_rejection(names[0], error)

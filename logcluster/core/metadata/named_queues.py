@@ -11,8 +11,8 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import STALE, standby_source_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import FIFO_SUFFIX, PRIORITY_DEFAULT, TOPIC_PREFIX, mirrored
-from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, InvalidTopic, LogClusterError
-from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, InvalidTopic, LogClusterError, TopicReadOnly
+from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.queues import QueuePolicy
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
 
@@ -58,6 +58,30 @@ def amqp_standby_source(image: MetadataImage) -> str:
     queues = [topic for topic in image.topics.values() if topic.name.startswith(RESOURCE_PREFIXES)]
     sources = map(standby_source_of, queues or image.topics.values())
     return max((source for source in sources if not source.endswith(STALE)), default="")
+
+
+def check_not_standby(image: MetadataImage, name: str) -> None:
+    """Refuse an application's new topic if all topics of its protocol are read-only copies.
+
+    The application has missed a switchover, and what it wrote here would never reach the primary.
+    """
+    if name in image.topic_ids:
+        return
+    protocol, source = _protocol_of(name), ""
+    for topic in image.topics.values():
+        if _protocol_of(topic.name) == protocol and not is_internal(topic.name) and topic.name != STANDBY_JOURNAL_TOPIC:
+            source = standby_source_of(topic)
+            if not source or source.endswith(STALE):
+                return
+    if source:
+        raise TopicReadOnly(
+            f"{name!r} was not created, because this is a standby of cluster {source}",
+            hint="connect to the primary; see docs/reference/standby.md if this cluster needs topics of its own",
+        )
+
+
+def _protocol_of(topic: str) -> str:
+    return "amqp" if topic.startswith(RESOURCE_PREFIXES) else "sqs" if topic.startswith(TOPIC_PREFIX) else ""
 
 
 def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:
