@@ -36,6 +36,7 @@ PROGRESS = QueueProgress(
     reserved_offset=2**40 + 300,
     had_consumer=True,
     leases=b"runs",
+    message_ttl_ms=60_000,
     lease_key=b"secret",
 )
 HISTORY = QueueRecordState(
