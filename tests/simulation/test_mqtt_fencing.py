@@ -205,3 +205,19 @@ async def test_a_connect_that_waited_out_a_pause_does_not_replace_the_session(cl
         await cluster.connect("device", 2, clean=True)
     await cluster.world.sleep_ms(4_500)
     assert await (await cluster.connect("device", 2)).wait_for(1) == [b"queued"]
+
+
+@pytest.mark.medium
+@scenario(partitions=1)
+async def test_a_short_session_outlives_an_outage_that_has_closed_its_connection(cluster):
+    healthy = await bystander_of(cluster, "device")
+    device = await cluster.connect("device", healthy, expiry_s=2)
+    await device.subscribe("t")
+    others = [cluster.nodes[node_id] for node_id in range(3) if node_id != healthy]
+    for node in others:
+        node.pause()
+    await cluster.wait(lambda: device.error is not None, timeout_ms=90_000)
+    for node in others:
+        node.resume()
+    await cluster.world.sleep_ms(10_000)
+    assert cluster.session("device") is not None
