@@ -6,8 +6,10 @@ from collections.abc import Set
 from contextlib import suppress
 from typing import Final
 
+from logcluster.apps.backup.letter_routes import LetterRoutes
 from logcluster.apps.routing.entries import ends_of, key_of
 from logcluster.client.admin.cluster import Admin
+from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition, UnsupportedVersion
 from logcluster.model.routing.entries import RESOURCE_PREFIXES, Definitions
 from logcluster.runtime.window import for_each
@@ -44,8 +46,25 @@ async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions)
             found[queue.topic] = f"queue progress of group {queue.group!r}"
     if any(topic.startswith(RESOURCE_PREFIXES) for topic in topics):
         with suppress(UnsupportedVersion):
-            found |= _other_bindings(await admin.routing.definitions(), topics, restored)
+            present = await admin.routing.definitions()
+            found |= await _senders(admin, present, topics) | _other_bindings(present, topics, restored)
     await for_each(sorted(topics), look_at_schedules, count_max=_CALLS_MAX)
+    return found
+
+
+async def _senders(admin: Admin, present: Definitions, topics: Set[str]) -> dict[str, str]:
+    """A queue that is replaced is missing for a moment, and AMQP confirms and drops messages for a missing queue."""
+    found: dict[str, str] = {}
+    with suppress(*DENIAL_TYPES.values()):
+        hosts = {one.virtual_host for one in (await admin.routing.connections()).connections}
+        for queue in present.queues:
+            if queue.topic in topics and queue.virtual_host in hosts:
+                found[queue.topic] = "AMQP clients in its virtual host"
+    routes = LetterRoutes(present)
+    for queue in present.queues:
+        if queue.topic not in topics:
+            for topic in topics & set(routes.receivers(queue)):
+                found[topic] = f"a source of dead letters ({key_of(queue)})"
     return found
 
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 
 from logcluster.apps.routing.entries import EntryKey, ends_of, key_of
 from logcluster.client.admin.routing import RoutingAdmin
-from logcluster.core.catalog.matchers import DirectMatcher, TopicMatcher
-from logcluster.core.catalog.validation import PREDECLARED
+from logcluster.core.catalog.matchers import DirectMatcher, Matcher, TopicMatcher
+from logcluster.core.catalog.validation import predeclared
 from logcluster.model.errors import BackupRefused, UnsupportedVersion
 from logcluster.model.routing.entries import Binding, Definitions, NamedQueue
 
@@ -21,20 +21,22 @@ async def check_letter_routes(
     Raises:
         BackupRefused: such a queue has records, and the backup has the queues that its dead letters went to.
     """
-    queues = [queue for queue in restored.queues if _first_hop(queue) and not _receivers(queue, restored)]
+    routes = LetterRoutes(restored)
+    queues = [queue for queue in restored.queues if _first_hop(queue) and not routes.receivers(queue)]
     if not queues:
         return []
     warnings: list[str] = []
     with suppress(UnsupportedVersion):
         present = await routing.definitions()
+        routes, saved_routes = LetterRoutes(restored, present), LetterRoutes(saved)
         for queue in queues:
-            if _receivers(queue, restored, present):
+            if routes.receivers(queue):
                 continue
             problem = (
                 f"AMQP {key_of(queue)} drops expired and rejected messages, because its dead-letter exchange "
                 f"{queue.options.dead_letter_exchange!r} leads to no queue in this cluster"
             )
-            lacking = _receivers(queue, saved)
+            lacking = saved_routes.receivers(queue)
             if lacking and queue.topic in filled_topics and not present.is_partial:
                 options = " ".join(f"--topic {topic}" for topic in lacking)
                 raise BackupRefused(
@@ -53,28 +55,38 @@ def _first_hop(queue: NamedQueue) -> EntryKey | None:
     return None if exchange is None or key is None else EntryKey("queue", queue.virtual_host, key)
 
 
-def _receivers(queue: NamedQueue, *definitions: Definitions) -> list[str]:
-    """The topics of the queues that the dead letters can reach."""
-    key = queue.options.dead_letter_routing_key
-    exchanges = [one for some in definitions for one in some.exchanges if one.virtual_host == queue.virtual_host]
-    types = {**PREDECLARED, **{one.name: one.type for one in exchanges}}
-    edges = [
-        ends_of(one) for some in definitions for one in some.bindings if _may_match(one, types.get(one.source), key)
-    ]
-    edges += [
-        (key_of(one), EntryKey("exchange", one.virtual_host, alternate))
-        for one in exchanges
-        if isinstance(alternate := one.arguments.get("alternate-exchange"), str)
-    ]
-    reached = {_first_hop(queue)}
-    while more := {destination for source, destination in edges if source in reached} - reached:
-        reached |= more
-    return sorted({one.topic for some in definitions for one in some.queues if key_of(one) in reached})
+class LetterRoutes:
+    """Where dead letters can go by the union of some definitions."""
 
+    def __init__(self, *definitions: Definitions) -> None:
+        self._topics = {key_of(queue): queue.topic for some in definitions for queue in some.queues}
+        self._exchanges = {key_of(exchange): exchange for some in definitions for exchange in some.exchanges}
+        self._bindings: dict[EntryKey, list[Binding]] = {}
+        self._matchers: dict[EntryKey, Matcher] = {}
+        for number, binding in enumerate(binding for some in definitions for binding in some.bindings):
+            source = ends_of(binding)[0]
+            self._bindings.setdefault(source, []).append(binding)
+            exchange = self._exchanges.get(source) or predeclared(binding.virtual_host, binding.source)
+            if exchange is not None and exchange.type in ("direct", "topic"):
+                new = DirectMatcher() if exchange.type == "direct" else TopicMatcher()
+                self._matchers.setdefault(source, new).add(b"%d" % number, binding)
 
-def _may_match(binding: Binding, exchange_type: str | None, routing_key: str | None) -> bool:
-    if routing_key is None or exchange_type not in ("direct", "topic"):
-        return True
-    matcher = DirectMatcher() if exchange_type == "direct" else TopicMatcher()
-    matcher.add(b"", binding)
-    return binding in matcher.match([routing_key], dict)
+    def receivers(self, queue: NamedQueue) -> list[str]:
+        """The topics of the queues that a queue's dead letters can reach."""
+        reached: set[EntryKey] = set()
+        hops = set() if (first := _first_hop(queue)) is None else {first}
+        while hops:
+            reached |= hops
+            hops = {
+                one for hop in hops for one in self._next_hops(hop, queue.options.dead_letter_routing_key)
+            } - reached
+        return sorted(self._topics[key] for key in reached if key in self._topics)
+
+    def _next_hops(self, source: EntryKey, routing_key: str | None) -> Iterator[EntryKey]:
+        bindings: Iterable[Binding] = self._bindings.get(source, ())
+        if routing_key is not None and source in self._matchers:
+            bindings = self._matchers[source].match([routing_key], dict)
+        yield from (ends_of(binding)[1] for binding in bindings)
+        exchange = self._exchanges.get(source)
+        if exchange is not None and isinstance(alternate := exchange.arguments.get("alternate-exchange"), str):
+            yield EntryKey("exchange", exchange.virtual_host, alternate)

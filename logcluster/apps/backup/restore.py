@@ -179,13 +179,14 @@ class _Restore:
         if not targets.is_filled:
             await self._verify(targets, state)
             await targets.create()
+            # A message for a closed queue is refused or waits, but one for a missing queue would be dropped.
+            counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
             ages = RestoredAges(self._client, config, self._warnings)
             await self._fill(targets, state, ages)
             counts |= await state.import_state(await ages.apply())
             if targets.topics:
                 counts |= await state.import_mqtt(targets.topics[-1].topic_id)
             # While the topics are closed: a repeated restore gets here again, and no dead letter lacks its route.
-            counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
             adopting = [cloud_queues[target.name] for target in targets.topics if target.name in cloud_queues]
             counts |= await restore_cloud_queues(self._client._open(), adopting, self._warnings)
         await targets.open()

@@ -1,14 +1,19 @@
 """A restore keeps the messages of a queue, or says that it cannot."""
 
+from types import SimpleNamespace
+
 import pytest
 from support.sim.backup_scene import MemoryStore
 from support.sim.backups import play, send, values_of
 from support.sim.cloud_queues import CloudCluster
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.apps.backup.expiry import RestoredAges
 from logcluster.core.metadata.topic_config import TTL_START_KEY
+from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import BackupRefused
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.node.cloud_queues import CloudQueues
 
 TTL_MS = 3_000
 LATER_MS = 65_000
@@ -170,5 +175,71 @@ def test_a_binding_for_another_key_is_no_route(exchange, pattern):
         with pytest.raises(BackupRefused) as refusal:
             await restore_backup(client, store, topics=["amqp.retry"])
         assert "`--topic amqp.dead`" in refusal.value.hint
+
+    play(script)
+
+
+@pytest.mark.parametrize("ttl_ms", ["-1", "1209600000"])
+def test_a_time_to_live_that_the_queue_overrules_expires_nothing(stores, ttl_ms):
+    async def target(world, client):
+        await world.sleep_ms(2 * TTL_MS)
+        result = await restore_backup(client, stores[0], config={"queue.message.ttl.ms": ttl_ms})
+        await world.sleep_ms(TTL_MS - 1_000)
+        assert await values_of(client, "amqp.dead") == []
+        assert "does not apply to AMQP and SQS queues" in str(result.warnings)
+
+    play(target)
+
+
+@pytest.mark.parametrize("sender", ["dead letters", "clients"])
+def test_an_empty_queue_is_not_replaced_while_messages_can_arrive(stores, monkeypatch, sender):
+    async def connections(_):
+        return SimpleNamespace(connections=[SimpleNamespace(virtual_host="/")])
+
+    async def target(_world, client):
+        routing = client.admin.routing
+        await declare_route(routing)
+        if sender == "clients":
+            monkeypatch.setattr(type(routing), "connections", connections)
+        else:
+            await routing.declare_queue(NamedQueue(name="retry", arguments={"x-dead-letter-exchange": "dlx"}))
+        with pytest.raises(BackupRefused, match=sender):
+            await restore_backup(client, stores[0], topics=["amqp.dead"])
+
+    play(target)
+
+
+def test_a_dead_letter_waits_for_the_queue_that_is_being_restored(stores, monkeypatch):
+    apply = RestoredAges.apply
+
+    async def target(world, client):
+        async def send_first(ages):
+            arguments = {"x-message-ttl": 1, "x-dead-letter-exchange": "dlx"}
+            await client.admin.routing.declare_queue(NamedQueue(name="retry", arguments=arguments))
+            await send(client, "amqp.retry", [b"letter"])
+            await world.sleep_ms(2_000)
+            return await apply(ages)
+
+        monkeypatch.setattr(RestoredAges, "apply", send_first)
+        await restore_backup(client, stores[0], topics=["amqp.dead"])
+        await world.sleep_ms(5_000)
+        assert await values_of(client, "amqp.dead") == [b"letter"]
+
+    play(target)
+
+
+@pytest.mark.medium
+def test_a_time_to_live_that_an_sqs_queue_overrules_expires_nothing():
+    async def script(world, client):
+        node, store = world.nodes[0], MemoryStore()
+        queues = node.node.components.require(CloudQueues).definitions
+        await node.process.spawn(queues.create(THIS_NODE, "mail", {"retention_s": 60}, {}), name="create")
+        await send(client, "sqs.mail", [b"kept"])
+        await create_backup(client, store)
+        await client.admin.delete_topic("sqs.mail")
+        await world.sleep_ms(LATER_MS)
+        await restore_backup(client, store, config={"queue.message.ttl.ms": "-1"})
+        async with client.queue("sqs.mail", group="sqs.mail") as queue:
+            assert [job.value for job in await queue.read(1, timeout_ms=3_000)] == [b"kept"]
 
     play(script)
