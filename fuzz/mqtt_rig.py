@@ -145,11 +145,13 @@ class FakeSession:
     def discard(self, packet_id: int) -> None:
         self.calls.append(("discard", packet_id))
 
-    def close(self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True) -> None:
+    def close(
+        self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True, is_outage: bool = False
+    ) -> None:
         self._expect(is_settled or self._owner.is_stopping, "close with unknown outcomes")
         self._expect(self._is_settled() or not is_settled or self._is_subscribing, "unknown outcomes are concealed")
         self._expect(self._is_settled() or self._owner.is_stopping, "close before earlier outcomes, or twice")
-        self.closed = publishes_will, expiry_s
+        self.closed, self.is_outage = (publishes_will, expiry_s), is_outage
 
 
 class FakeSessions:

@@ -1,6 +1,7 @@
 """A paused broker stores nothing for the MQTT connections that it has lost, and keeps those that it has not."""
 
 import asyncio
+from functools import partial
 
 import pytest
 from support.sim.mqtt_sessions import scenario
@@ -221,3 +222,13 @@ async def test_a_short_session_outlives_an_outage_that_has_closed_its_connection
         node.resume()
     await cluster.world.sleep_ms(10_000)
     assert cluster.session("device") is not None
+
+
+@scenario(brokers=1, partitions=1)
+async def test_only_an_outage_prolongs_a_session_and_never_a_clean_one(cluster):
+    cases = {"kept": (1, True), "left": (1, False), "clean": (0, True)}
+    for name, (expiry_s, is_outage) in cases.items():
+        device = await cluster.connect(name, expiry_s=expiry_s)
+        device.call(partial(device.session.close, publishes_will=False, is_outage=is_outage))
+    await cluster.world.sleep_ms(3_000)
+    assert [name for name in cases if cluster.session(name)] == ["kept"]

@@ -425,6 +425,6 @@ class MqttConnection(LaneProtocol):
         self.is_finished = True
         if (conversation := self._conversation) is not None:
             try:
-                conversation.close()
+                conversation.close(self._error)
             except Exception as error:  # noqa: BLE001 - other connections go on
                 self._context.reportable(error)

@@ -372,6 +372,11 @@ class Conversation:
         if self._timer is not None:
             self._timer.cancel()
 
-    def close(self) -> None:
+    def close(self, error: MqttError | None) -> None:
         """Close the session. Call this once, after `stop`."""
-        self._session.close(publishes_will=self._publishes_will, expiry_s=self._expiry_s, is_settled=not self.runs)
+        self._session.close(
+            publishes_will=self._publishes_will,
+            expiry_s=self._expiry_s,
+            is_settled=not self.runs,
+            is_outage=error is not None and error.reason == Reason.SERVER_UNAVAILABLE,
+        )

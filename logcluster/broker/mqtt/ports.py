@@ -95,8 +95,13 @@ class ClientSession(Protocol):
     def discard(self, packet_id: int) -> None:
         """Finish a message that is too large for the client, or that it has refused with PUBREC."""
 
-    def close(self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True) -> None:
-        """End the connection. `expiry_s` is that of a DISCONNECT packet. `is_settled`: all outcomes are known."""
+    def close(
+        self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True, is_outage: bool = False
+    ) -> None:
+        """End the connection. `expiry_s` is that of a DISCONNECT packet. `is_settled`: all outcomes are known.
+
+        With `is_outage`, the broker cannot serve the client, so a persistent session gets a grace period.
+        """
 
 
 class Sessions(Protocol):

@@ -395,3 +395,12 @@ async def test_a_client_that_neither_reads_nor_can_send_is_closed(rig: Rig) -> N
     await wire.send(then_eof=True)
     await rig.pass_ms(500)
     assert session.closed == (True, None)
+
+
+@pytest.mark.parametrize("reason", [Reason.SERVER_UNAVAILABLE, Reason.NOT_AUTHORIZED])
+async def test_the_session_is_told_whether_an_outage_ended_its_connection(rig: Rig, reason: Reason) -> None:
+    wire, session = await rig.open()
+    for connection in rig.listener.ports:
+        connection.end(MqttError(reason, "ended"))
+    await wire.send()
+    assert session.is_outage == (reason == Reason.SERVER_UNAVAILABLE)
