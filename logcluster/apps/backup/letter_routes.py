@@ -21,8 +21,7 @@ async def check_letter_routes(
     Raises:
         BackupRefused: such a queue has records, and the backup has the queues that its dead letters went to.
     """
-    routes = LetterRoutes(restored)
-    queues = [queue for queue in restored.queues if _first_hop(queue) and not routes.receivers(queue)]
+    queues = [queue for queue in restored.queues if _first_hop(queue)]
     if not queues:
         return []
     warnings: list[str] = []
@@ -41,7 +40,7 @@ async def check_letter_routes(
                 options = " ".join(f"--topic {topic}" for topic in lacking)
                 raise BackupRefused(
                     f"nothing was restored: {problem}",
-                    hint=f"add `{options}`, or first declare the exchange and its queue, and bind them",
+                    hint=f"add `{options}`, or first declare the exchange as in the backup, and bind its queue",
                 )
             warnings.append(problem)
     return warnings
@@ -56,7 +55,7 @@ def _first_hop(queue: NamedQueue) -> EntryKey | None:
 
 
 class LetterRoutes:
-    """Where dead letters can go by the union of some definitions."""
+    """Where dead letters can go by the union of some definitions. The last version of an exchange counts."""
 
     def __init__(self, *definitions: Definitions) -> None:
         self._topics = {key_of(queue): queue.topic for some in definitions for queue in some.queues}

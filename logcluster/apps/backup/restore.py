@@ -241,9 +241,10 @@ class _Restore:
         saved = await read_definitions(self._read_section)
         names = self._unrenamed(targets, {queue.topic for queue in saved.queues}, "AMQP")
         restored = with_topics(saved, names, with_all_exchanges=is_whole_cluster)
-        if not is_whole_cluster:
-            filled = {target.name for target in targets if has_records(target.source)}
-            self._warnings += await check_letter_routes(self._client.admin.routing, saved, restored, filled)
+        filled = {target.name for target in targets if has_records(target.source)}
+        warnings = await check_letter_routes(self._client.admin.routing, saved, restored, filled)
+        if not is_whole_cluster:  # a whole cluster lacks only the routes that its original lacked
+            self._warnings += warnings
         return restored
 
     async def _cloud_queues(self, targets: list[Target]) -> dict[str, CloudQueueDefinition]:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.state import StateRestore, mqtt, sections
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
-from logcluster.apps.backup.state.definitions import read_definitions, restore_definitions
+from logcluster.apps.backup.state.definitions import delete_outdated_exchanges, read_definitions, restore_definitions
 from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.routing.entries import with_topics
@@ -89,7 +90,8 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
 
         async def run() -> Promotion:
             if source is not None and journal.head.is_following:
-                await _copy_the_rest(follower, source, client.cluster_id or "", timeout_ms)
+                check = partial(_check_mqtt, client, journal)
+                await _copy_the_rest(follower, source, client.cluster_id or "", check, timeout_ms)
                 await journal.write(stage="promoting", is_planned=True)
             return await _Promoter(client, journal, timeout_ms).run()
 
@@ -116,12 +118,32 @@ async def _check_source(source: Source, expected_id: str) -> None:
         )
 
 
-async def _copy_the_rest(follower: Follower, source: Source, own_id: str, timeout_ms: int) -> None:
+async def _check_mqtt(client: Client, journal: Journal) -> None:
+    """Refuse a planned promotion that would leave the MQTT sessions behind."""
+    seal = journal.head.seal
+    if seal is None or journal.head.options.topics:
+        return
+    if found := [name for name in mqtt.TOPICS if name in seal.sections]:
+        try:
+            await (await StateRestore.open(client, sealed_sections(journal, seal), mqtt_sections=found)).check_mqtt()
+        except BackupRefused as error:
+            raise StandbyRefused(
+                f"the MQTT sessions and retained messages cannot be copied: {error.message}",
+                hint="run `logcluster standby follow` on a new cluster with the source's mqtt.partitions, or stop the "
+                "applications and give up the sessions with `logcluster standby promote --force`",
+            ) from error
+
+
+async def _copy_the_rest(
+    follower: Follower, source: Source, own_id: str, check: Callable[[], Awaitable[None]], timeout_ms: int
+) -> None:
     """Catch up while the source is in use, and then until a cut has only topics that were frozen before it."""
     frozen: set[tuple[TopicId, int]] | None = None
     try:
         for round_number in range(ROUNDS_MAX):
             topics = await follower.copy_cut(timeout_ms)
+            if not round_number:
+                await check()
             shapes = {(topic.topic_id, len(topic.partitions)) for topic in topics}
             new = [topic for topic in topics if (topic.topic_id, len(topic.partitions)) not in (frozen or ())]
             if round_number >= STRICT_ROUNDS:  # where queues come and go, every cut has new ones
@@ -321,6 +343,7 @@ class _Promoter:
         if sections.DEFINITIONS in self._seal.sections:
             saved = await read_definitions(self._read_section)
             definitions = with_topics(saved, set(sealed), with_all_exchanges=self._is_whole_cluster)
+            await delete_outdated_exchanges(self._client.admin.routing, definitions)  # from its time as a primary
             self._counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
         queues = [queue for name, queue in (await read_cloud_queues(self._read_section)).items() if name in sealed]
         self._counts |= await restore_cloud_queues(self._context, queues, self._warnings, self._token)

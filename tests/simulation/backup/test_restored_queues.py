@@ -243,3 +243,22 @@ def test_a_time_to_live_that_an_sqs_queue_overrules_expires_nothing():
             assert [job.value for job in await queue.read(1, timeout_ms=3_000)] == [b"kept"]
 
     play(script)
+
+
+def test_an_exchange_of_another_type_that_breaks_the_route_prevents_the_restore():
+    store = MemoryStore()
+
+    async def source(_world, client):
+        await declare_route(client.admin.routing)
+        arguments = {"x-dead-letter-exchange": "dlx", "x-dead-letter-routing-key": "job"}
+        await client.admin.routing.declare_queue(NamedQueue(name="retry", arguments=arguments))
+        await send(client, "amqp.retry", [b"job"])
+        await create_backup(client, store)
+
+    async def target(_world, client):
+        await client.admin.routing.declare_exchange(Exchange(name="dlx", type="direct"))
+        with pytest.raises(BackupRefused, match="exchange 'dlx'"):
+            await restore_backup(client, store)
+
+    play(source)
+    play(target)

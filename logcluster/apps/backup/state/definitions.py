@@ -13,9 +13,10 @@ from google.protobuf.message import DecodeError
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
-from logcluster.apps.routing.entries import CatalogEntry, declarable, entries_of, key_of, with_topics
+from logcluster.apps.routing.entries import CatalogEntry, declarable, ends_of, entries_of, key_of, with_topics
 from logcluster.apps.routing.requests import declare, in_order
 from logcluster.client.admin.routing import RoutingAdmin
+from logcluster.core.catalog.equivalence import check_same_exchange
 from logcluster.model.errors import (
     BackupDamaged,
     ExchangeNotFound,
@@ -100,6 +101,20 @@ async def restore_definitions(routing: RoutingAdmin, definitions: Definitions, w
     if len(conflicts) > _WARNINGS_MAX:
         warnings.append(f"{len(conflicts) - _WARNINGS_MAX} more AMQP definitions were not restored")
     return _counts(restored)
+
+
+async def delete_outdated_exchanges(routing: RoutingAdmin, definitions: Definitions) -> None:
+    """Delete the exchanges that these definitions declare differently, unless they lead to other queues."""
+    present = await routing.definitions()
+    wanted = {key_of(exchange): exchange for exchange in definitions.exchanges}
+    known = {*wanted, *map(key_of, definitions.queues)}
+    shared = {end for binding in present.bindings if not known.issuperset(ends_of(binding)) for end in ends_of(binding)}
+    for exchange in present.exchanges:
+        try:
+            check_same_exchange(wanted.get(key_of(exchange), exchange), exchange)
+        except PreconditionFailed:
+            if key_of(exchange) not in shared and not present.is_partial:
+                await routing.delete_exchange(exchange.name, virtual_host=exchange.virtual_host)
 
 
 def _counts(entries: list[CatalogEntry]) -> dict[str, int]:

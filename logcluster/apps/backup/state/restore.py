@@ -153,6 +153,10 @@ class StateRestore:
         # An empty queue of the same name refuses these settings now, but is replaced first.
         queues = {name for name in self._topic_ids if name.startswith(NAMED_QUEUE_PREFIXES)}
         await self._settings.run(validate_only=True, except_groups=queues)
+        await self.check_mqtt()
+
+    async def check_mqtt(self) -> None:
+        """Raise `BackupRefused` if the cluster cannot take the MQTT sessions or retained messages."""
         self.warnings += await self._mqtt.check()
 
     async def require_no_mqtt_state(self) -> None:

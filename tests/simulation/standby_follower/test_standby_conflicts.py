@@ -1,0 +1,49 @@
+"""A standby that has state of its own which conflicts with its source's."""
+
+import pytest
+from support.sim.backups import send
+from support.sim.mqtt_sessions import MqttCluster
+from support.sim.standby_pair import play, with_standby
+
+from logcluster.model.errors import StandbyRefused
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.node.mqtt_sessions import MqttSessions
+
+
+async def declare(side, exchange_type, queue=None):
+    await side.admin.routing.declare_exchange(Exchange(name="dlx", type=exchange_type))
+    if queue:
+        await side.admin.routing.declare_queue(NamedQueue(name=queue))
+        await side.admin.routing.bind(Binding(source="dlx", destination=queue, routing_key="job.*"))
+
+
+@pytest.mark.parametrize(("own_queue", "expected"), [(None, "topic"), ("own", "direct")])
+def test_a_promotion_replaces_an_outdated_exchange_that_no_other_queue_uses(own_queue, expected):
+    async def script(primary, standby):
+        await declare(primary, "topic", "dead")
+        await declare(standby, "direct", own_queue)
+        await standby.follow_once(primary)
+        promotion = await standby.promote(primary)
+        definitions = await standby.admin.routing.definitions()
+        assert [exchange.type for exchange in definitions.exchanges] == [expected]
+        assert {binding.destination for binding in definitions.bindings} == {"dead", own_queue} - {None}
+        assert bool(promotion.warnings) == bool(own_queue)
+
+    play(script)
+
+
+def test_a_planned_promotion_does_not_leave_the_mqtt_sessions_behind():
+    async def script(primary, standby):
+        await standby.follow_once(primary)
+        node = standby.world.nodes[0]
+        await node.process.spawn(node.node.components.require(MqttSessions).requests.topics.ensure(), name="probe")
+        with pytest.raises(StandbyRefused, match="MQTT sessions"):
+            await standby.promote(primary)
+        await send(primary.client, "mqtt", [b"still writable"])
+        assert "were not copied" in str((await standby.promote()).warnings)
+
+    async def main(cluster):
+        await (await cluster.connect("device")).subscribe("t")
+        await with_standby(cluster.world, script, settings={"mqtt.partitions": 1})
+
+    MqttCluster(brokers=1).run(main)
