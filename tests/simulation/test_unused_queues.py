@@ -257,3 +257,18 @@ def test_a_queue_is_kept_while_it_is_read_only_and_for_the_grace_period_afterwar
         await until_deleted(scene, scene.leader, 2_000)
 
     play(script)
+
+
+def test_a_letter_that_a_full_target_passes_on_stays_in_its_source_until_it_is_stored():
+    async def script(scene):
+        target = await declare_full_target(scene)
+        await scene.declare("middle", x_max_length=0, x_overflow="reject-publish-dlx", **LETTERS)
+        await scene.declare(x_message_ttl=1, x_dead_letter_exchange="", x_dead_letter_routing_key="middle")
+        await scene.publish([b"letter"])
+        await scene.world.sleep_ms(2_000)
+        scene.queue = target
+        worker = await scene.consume(0, 10)
+        await scene.world.sleep_ms(10_000)
+        assert [delivery.message.value for delivery in worker.deliveries] == [b"0", b"letter"]
+
+    play(script, brokers=1)

@@ -62,6 +62,12 @@ MakeLetter: TypeAlias = Callable[[Message, NamedQueue, DeadLetterReason, int], L
 """Takes a message, its queue, the reason and the wall-clock time. Raises `ValueError` for a malformed message."""
 
 
+class _KeptLetter(Message):
+    """A letter that its durable source keeps until a queue has stored it."""
+
+    __slots__ = ()
+
+
 class DeadLetterRouter:
     """Implements `Router`, and routes the letters of queues that cannot keep them.
 
@@ -112,20 +118,39 @@ class DeadLetterRouter:
 
     async def forward(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
         """See `Router.forward`."""
-        queue, confirmations = await self._source(topic_id), []
+        queue = await self._source(topic_id)
         found = self._catalog.view.queue(queue.virtual_host, target)
-        if found is None:
-            return None
+        return None if found is None else await self._forward(queue, found, messages)
+
+    async def _forward(self, queue: NamedQueue, target: NamedQueue, messages: Sequence[Message]) -> Receipts:
+        confirmations = []
         for message in messages:
             await self._turns.begin(COPY_COST)
-            confirmations.append(self._publish(found, message))
-        return partial(self._receipts, queue, found, confirmations)
+            confirmations.append(self._publish(target, _KeptLetter(*message) if _passes_on(target) else message))
+        return partial(self._receipts, queue, target, messages if _passes_on(target) else (), confirmations)
 
     async def _receipts(
-        self, queue: NamedQueue, target: NamedQueue, confirmations: Sequence[Confirmation]
+        self, queue: NamedQueue, target: NamedQueue, kept: Sequence[Message], confirmations: Sequence[Confirmation]
     ) -> list[LogClusterError | None]:
         await asyncio.wait(dict.fromkeys(confirmations))
-        return [self._obstacle(queue, target, confirmation) for confirmation in confirmations]
+        errors = [self._obstacle(queue, target, confirmation) for confirmation in confirmations]
+        passed: list[tuple[int, Receipts]] = []
+        for index, message in enumerate(kept):
+            if target.owner is None and isinstance(error := confirmations[index].result(), QueueFull):
+                await self._turns.begin(_cost(message))
+                if not self._catalog.is_current:  # a stale view may lack the next targets
+                    errors[index] = error
+                    continue
+                letter, next_targets = self._address(target, message, "maxlen")
+                passed += [(index, await self._forward(target, one, [letter])) for one in next_targets]
+        for index, receipts in passed:
+            errors[index] = (await receipts())[0] or errors[index]
+        return errors
+
+    def on_refused(self, queue: NamedQueue, message: Message) -> None:
+        """The length limit of a durable queue has refused a message."""
+        if _passes_on(queue) and not isinstance(message, _KeptLetter):
+            self.send(queue, [(message, "maxlen")])
 
     async def _source(self, topic_id: TopicId) -> NamedQueue:
         await self._catalog.ready()
@@ -176,9 +201,7 @@ class DeadLetterRouter:
         if isinstance(error, MessageTooLarge | InvalidRecord):
             self._drop(queue, "too_large")
             return None
-        options = target.options
-        is_passed_on = options.overflow == "reject-publish-dlx" and options.dead_letter_exchange is not None
-        return None if is_passed_on and isinstance(error, QueueFull) else error
+        return None if _passes_on(target) and isinstance(error, QueueFull) else error
 
     def _address(
         self, queue: NamedQueue, message: Message, reason: DeadLetterReason
@@ -213,6 +236,10 @@ class DeadLetterRouter:
                 exchange=queue.options.dead_letter_exchange,
                 cause=cause,
             )
+
+
+def _passes_on(queue: NamedQueue) -> bool:
+    return queue.options.overflow == "reject-publish-dlx" and queue.options.dead_letter_exchange is not None
 
 
 def _cost(message: Message) -> int:

@@ -99,7 +99,7 @@ class BrokerRelay:
             metadata=environment.metadata,
             take_producer_id=environment.producer_ids.take,
             is_gone=self._is_gone,
-            on_refused=self._on_refused,
+            on_refused=self.dead_letters.on_refused,
             clock=clock,
             scope=scope,
         )
@@ -248,10 +248,6 @@ class BrokerRelay:
             return False
         # The metadata must agree, so that a view that is incomplete cannot confirm a message that was not stored.
         return queue.owner is not None or queue.topic_id in image.deleted_topic_ids
-
-    def _on_refused(self, queue: NamedQueue, message: Message) -> None:
-        if queue.options.overflow == "reject-publish-dlx":
-            self.dead_letters.send(queue, [(message, "maxlen")])
 
     async def _find_owner(self, queue: NamedQueue) -> BrokerRegistration:
         assert queue.owner is not None
