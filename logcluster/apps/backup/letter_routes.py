@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 
-from logcluster.apps.routing.entries import EntryKey, ends_of, key_of
+from logcluster.apps.routing.entries import EntryKey, alternate_of, ends_of, key_of
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.matchers import DirectMatcher, Matcher, TopicMatcher
 from logcluster.core.catalog.validation import predeclared
@@ -16,7 +16,7 @@ from logcluster.model.routing.entries import Binding, Definitions, NamedQueue
 async def check_letter_routes(
     routing: RoutingAdmin, saved: Definitions, restored: Definitions, filled_topics: Collection[str]
 ) -> list[str]:
-    """Return a warning for each restored queue whose dead letters would reach no queue.
+    """Return a warning for each restored queue whose dead letters would miss a queue of the backup, or all queues.
 
     Raises:
         BackupRefused: such a queue has records, and the backup has the queues that its dead letters went to.
@@ -28,14 +28,16 @@ async def check_letter_routes(
     with suppress(UnsupportedVersion):
         present = await routing.definitions()
         routes, saved_routes = LetterRoutes(restored, present), LetterRoutes(saved)
+        existing = {queue.topic for queue in (*restored.queues, *present.queues)}
         for queue in queues:
-            if routes.receivers(queue):
+            reached, lacking = routes.receivers(queue), saved_routes.receivers(queue)
+            if reached and not (lacking := [topic for topic in lacking if topic not in existing]):
                 continue
+            lack = f"does not lead to {', '.join(lacking)}" if reached else "leads to no queue"
             problem = (
                 f"AMQP {key_of(queue)} drops expired and rejected messages, because its dead-letter exchange "
-                f"{queue.options.dead_letter_exchange!r} leads to no queue in this cluster"
+                f"{queue.options.dead_letter_exchange!r} {lack} in this cluster"
             )
-            lacking = saved_routes.receivers(queue)
             if lacking and queue.topic in filled_topics and not present.is_partial:
                 options = " ".join(f"--topic {topic}" for topic in lacking)
                 raise BackupRefused(
@@ -87,5 +89,5 @@ class LetterRoutes:
             bindings = self._matchers[source].match([routing_key], dict)
         yield from (ends_of(binding)[1] for binding in bindings)
         exchange = self._exchanges.get(source)
-        if exchange is not None and isinstance(alternate := exchange.arguments.get("alternate-exchange"), str):
-            yield EntryKey("exchange", exchange.virtual_host, alternate)
+        if exchange is not None and (alternate := alternate_of(exchange)) is not None:
+            yield alternate

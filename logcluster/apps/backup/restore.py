@@ -159,6 +159,12 @@ class _Restore:
             self._warnings.append("this is a backup of single topics, not of the whole cluster")
         if self._until_ms is not None and self._until_ms > facts.time_ms:
             self._warnings.append("the backup was taken before the requested time, so later records are missing")
+        elif self._until_ms is not None and (names is None or any(old == new for old, new in names.items())):
+            self._warnings.append(
+                "offsets, queue progress and schedules are those of the backup, so earlier messages that were "
+                "processed, delivered or dead-lettered after the requested time are not delivered again; "
+                "an older backup, restored whole, still has them waiting"
+            )
         chosen = await self._targets(names)
         definitions = await self._definitions(chosen, is_whole_cluster=names is None)
         cloud_queues = await self._cloud_queues(chosen)
@@ -243,7 +249,7 @@ class _Restore:
         restored = with_topics(saved, names, with_all_exchanges=is_whole_cluster)
         filled = {target.name for target in targets if has_records(target.source)}
         warnings = await check_letter_routes(self._client.admin.routing, saved, restored, filled)
-        if not is_whole_cluster:  # a whole cluster lacks only the routes that its original lacked
+        if not is_whole_cluster or self._manifest.facts.excluded_patterns:  # otherwise, the original had no route
             self._warnings += warnings
         return restored
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Literal, NamedTuple, TypeAlias
 
 from logcluster.model.routing.entries import (
@@ -81,23 +81,42 @@ def declarable(definitions: Definitions) -> Definitions:
     )
 
 
+def alternate_of(exchange: Exchange) -> EntryKey | None:
+    """Return the exchange that receives the messages which this one cannot route."""
+    name = exchange.arguments.get("alternate-exchange")
+    return EntryKey("exchange", exchange.virtual_host, name) if isinstance(name, str) else None
+
+
+def upstream_of(definitions: Definitions, queues: Iterable[EntryKey]) -> set[EntryKey]:
+    """Return these queues, and every exchange from which a message can reach one of them."""
+    sources: dict[EntryKey | None, list[EntryKey]] = {}
+    for source, destination in map(ends_of, definitions.bindings):
+        sources.setdefault(destination, []).append(source)
+    for exchange in definitions.exchanges:
+        sources.setdefault(alternate_of(exchange), []).append(key_of(exchange))
+    found = list(queues)
+    for key in found:
+        found += sources.pop(key, ())
+    return set(found)
+
+
 def with_topics(definitions: Definitions, topics: Collection[str], *, with_all_exchanges: bool) -> Definitions:
     """Keep only the queues of these topics, and the bindings to them.
 
     Args:
-        with_all_exchanges: Otherwise, only the exchanges that those queues are bound to are kept.
+        with_all_exchanges: Otherwise, only the exchanges that lead to those queues are kept.
     """
     queues = tuple(queue for queue in definitions.queues if queue.topic in topics)
-    kept = set(map(key_of, queues))
+    kept = upstream_of(definitions, map(key_of, queues))
     bindings = tuple(
         binding
         for binding in definitions.bindings
         if ends_of(binding)[1] in kept or (with_all_exchanges and binding.destination_type == "exchange")
     )
-    sources, hosts = {ends_of(binding)[0] for binding in bindings}, {queue.virtual_host for queue in queues}
+    hosts = {queue.virtual_host for queue in queues}
     return Definitions(
         virtual_hosts=tuple(host for host in definitions.virtual_hosts if with_all_exchanges or host in hosts),
-        exchanges=tuple(one for one in definitions.exchanges if with_all_exchanges or key_of(one) in sources),
+        exchanges=tuple(one for one in definitions.exchanges if with_all_exchanges or key_of(one) in kept),
         queues=queues,
         bindings=bindings,
     )

@@ -118,12 +118,18 @@ async def _check_source(source: Source, expected_id: str) -> None:
         )
 
 
+async def _mqtt_sections(journal: Journal, seal: Seal) -> list[str]:
+    """The MQTT state to import. It stays with its topics if those are excluded, because they remain in use."""
+    options = journal.head.options
+    found = [] if options.topics else [name for name in mqtt.TOPICS if name in seal.sections]
+    topics = await mqtt.log_topics(sealed_sections(journal, seal), found) if options.exclude else ()
+    return [] if topics and not any(map(options.selects, topics)) else found
+
+
 async def _check_mqtt(client: Client, journal: Journal) -> None:
     """Refuse a planned promotion that would leave the MQTT sessions behind."""
     seal = journal.head.seal
-    if seal is None or journal.head.options.topics:
-        return
-    if found := [name for name in mqtt.TOPICS if name in seal.sections]:
+    if seal is not None and (found := await _mqtt_sections(journal, seal)):
         try:
             await (await StateRestore.open(client, sealed_sections(journal, seal), mqtt_sections=found)).check_mqtt()
         except BackupRefused as error:
@@ -284,7 +290,7 @@ class _Promoter:
                 self._warnings.append(f"topic {name!r} had diverged from the source: {link.divergence}")
 
     async def _open_state(self, sealed: Mapping[str, Existing]) -> StateRestore:
-        found = [name for name in mqtt.TOPICS if name in self._seal.sections and self._is_whole_cluster]
+        found = await _mqtt_sections(self._journal, self._seal)
 
         async def opened(mqtt_sections: list[str]) -> StateRestore:
             state = await StateRestore.open(

@@ -172,7 +172,8 @@ def test_a_binding_for_another_key_is_no_route(exchange, pattern):
         await create_backup(client, store)
         for name in ("retry", "dead"):
             await routing.delete_queue(name)
-        with pytest.raises(BackupRefused) as refusal:
+        await routing.declare_queue(NamedQueue(name="dead"))
+        with pytest.raises(BackupRefused, match="leads to no queue") as refusal:
             await restore_backup(client, store, topics=["amqp.retry"])
         assert "`--topic amqp.dead`" in refusal.value.hint
 
@@ -262,3 +263,29 @@ def test_an_exchange_of_another_type_that_breaks_the_route_prevents_the_restore(
 
     play(source)
     play(target)
+
+
+def test_a_queue_is_not_restored_while_one_of_its_receivers_is_missing(stores):
+    async def target(_world, client):
+        routing = client.admin.routing
+        await routing.declare_exchange(Exchange(name="dlx", type="fanout"))
+        await routing.declare_queue(NamedQueue(name="other"))
+        await routing.bind(Binding(source="dlx", destination="other"))
+        with pytest.raises(BackupRefused, match=r"does not lead to amqp\.dead"):
+            await restore_backup(client, stores[0], topics=["amqp.retry"])
+
+    play(target)
+
+
+def test_a_restore_to_an_earlier_time_warns_of_messages_that_have_moved_since():
+    async def script(world, client):
+        store = MemoryStore()
+        await client.admin.create_topic("t", partitions=1)
+        await send(client, "t", [b"delayed"], delay_ms=2_000)
+        until_ms = world.driver.clock.now_ms()
+        await world.sleep_ms(4_000)
+        await create_backup(client, store)
+        await client.admin.delete_topic("t")
+        assert "delivered or dead-lettered" in str((await restore_backup(client, store, until_ms=until_ms)).warnings)
+
+    play(script)

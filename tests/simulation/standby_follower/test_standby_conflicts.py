@@ -22,11 +22,14 @@ def test_a_promotion_replaces_an_outdated_exchange_that_no_other_queue_uses(own_
     async def script(primary, standby):
         await declare(primary, "topic", "dead")
         await declare(standby, "direct", own_queue)
+        await standby.admin.routing.bind(Binding(source="dlx", destination="amq.fanout", destination_type="exchange"))
         await standby.follow_once(primary)
         promotion = await standby.promote(primary)
         definitions = await standby.admin.routing.definitions()
         assert [exchange.type for exchange in definitions.exchanges] == [expected]
-        assert {binding.destination for binding in definitions.bindings} == {"dead", own_queue} - {None}
+        assert {binding.destination for binding in definitions.bindings} - {"amq.fanout"} == {"dead", own_queue} - {
+            None
+        }
         assert bool(promotion.warnings) == bool(own_queue)
 
     play(script)
@@ -45,5 +48,39 @@ def test_a_planned_promotion_does_not_leave_the_mqtt_sessions_behind():
     async def main(cluster):
         await (await cluster.connect("device")).subscribe("t")
         await with_standby(cluster.world, script, settings={"mqtt.partitions": 1})
+
+    MqttCluster(brokers=1).run(main)
+
+
+def test_a_standby_of_some_queues_has_every_route_to_them():
+    async def script(primary, standby):
+        routing = primary.admin.routing
+        await declare(primary, "topic", "dead")
+        for name, arguments in {"unrelated": {}, "middle": {"alternate-exchange": "dlx"}, "front": {}}.items():
+            await routing.declare_exchange(Exchange(name=name, type="fanout", arguments=arguments))
+        await routing.bind(Binding(source="front", destination="middle", destination_type="exchange"))
+        await standby.follow_once(primary, topics=("amqp.*",))
+        await standby.promote(primary)
+        definitions = await standby.admin.routing.definitions()
+        assert {exchange.name for exchange in definitions.exchanges} == {"front", "middle", "dlx"}
+        assert {binding.source for binding in definitions.bindings} == {"front", "dlx"}
+
+    play(script)
+
+
+def test_mqtt_sessions_stay_with_their_excluded_topic():
+    async def main(cluster):
+        async def script(primary, standby):
+            await primary.admin.create_topic("orders")
+            await standby.follow_once(primary, exclude=("mqtt",))
+            await standby.promote(primary)
+            await (await cluster.connect("later")).subscribe("t")
+            await primary.follow_once(standby, exclude=("mqtt",))
+            await primary.promote(standby)
+            await cluster.world.sleep_ms(2_000)
+            assert cluster.session("later") is not None
+
+        await (await cluster.connect("device")).subscribe("t")
+        await with_standby(cluster.world, script)
 
     MqttCluster(brokers=1).run(main)

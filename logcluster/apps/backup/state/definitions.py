@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
-from logcluster.apps.routing.entries import CatalogEntry, declarable, ends_of, entries_of, key_of, with_topics
+from logcluster.apps.routing.entries import CatalogEntry, declarable, entries_of, key_of, upstream_of, with_topics
 from logcluster.apps.routing.requests import declare, in_order
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.equivalence import check_same_exchange
@@ -107,8 +107,7 @@ async def delete_outdated_exchanges(routing: RoutingAdmin, definitions: Definiti
     """Delete the exchanges that these definitions declare differently, unless they lead to other queues."""
     present = await routing.definitions()
     wanted = {key_of(exchange): exchange for exchange in definitions.exchanges}
-    known = {*wanted, *map(key_of, definitions.queues)}
-    shared = {end for binding in present.bindings if not known.issuperset(ends_of(binding)) for end in ends_of(binding)}
+    shared = upstream_of(present, set(map(key_of, present.queues)) - set(map(key_of, definitions.queues)))
     for exchange in present.exchanges:
         try:
             check_same_exchange(wanted.get(key_of(exchange), exchange), exchange)

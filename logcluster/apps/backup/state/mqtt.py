@@ -70,6 +70,16 @@ async def save_mqtt(write_section: WriteSection, shards: Mapping[str, Sequence[R
     return counts
 
 
+async def log_topics(read_section: ReadSection, names: Collection[str]) -> set[str]:
+    """The topics that the shards of these sections read."""
+    topics: set[str] = set()
+    for name in names:
+        async for key, value in read_pairs(read_section, name):
+            if key == records.CURSORS:
+                topics.update(decode_record(key, value).topics)
+    return topics
+
+
 def _is_persistent(key: bytes, value: bytes, kept: set[int]) -> bool:
     """Leave out the sessions that end with their connection, and the chunks of deleted ones."""
     if key == records.MAPS:  # only former maps are needed, and brokers before 0.14.0 refuse the record
