@@ -50,6 +50,8 @@ class Disconnect(_Item, tag=3):
     publishes_will: bool
     expiry_s: int | None
     is_in_doubt: bool = False
+    is_outage: bool = False
+    """The listener could not serve the client, which may be unable to come back in time."""
 
 
 class Publish(_Item, tag=4):

@@ -226,9 +226,11 @@ async def test_a_short_session_outlives_an_outage_that_has_closed_its_connection
 
 @scenario(brokers=1, partitions=1)
 async def test_only_an_outage_prolongs_a_session_and_never_a_clean_one(cluster):
-    cases = {"kept": (1, True), "left": (1, False), "clean": (0, True)}
+    cases = {"kept": (1, True), "left": (1, False), "clean": (0, True), "sensor": (1, True)}
     for name, (expiry_s, is_outage) in cases.items():
         device = await cluster.connect(name, expiry_s=expiry_s)
+        if name != "sensor":
+            await device.subscribe("t")
         device.call(partial(device.session.close, publishes_will=False, is_outage=is_outage))
     await cluster.world.sleep_ms(3_000)
     assert [name for name in cases if cluster.session(name)] == ["kept"]

@@ -177,7 +177,7 @@ class SessionAttachment(Attachment):
         if (member := self.members.pop(topic_filter, None)) is not None:
             member.leave()
 
-    def close(self, *, publishes_will: bool, expiry_s: int | None) -> None:
+    def close(self, *, publishes_will: bool, expiry_s: int | None, is_outage: bool = False) -> None:
         """End the connection. The attachment stays until the shard has stored that."""
         self._is_closed, self.receiver = True, None
         self.fail_pending(MqttError(Reason.SERVER_UNAVAILABLE, "the connection is closed"))
@@ -187,8 +187,9 @@ class SessionAttachment(Attachment):
             self._forget()
             return
         self.report()
+        is_outage = is_outage or not self.link.is_open
         request = wire.Disconnect(
-            self.handle, self.next_number(), self._client_id, publishes_will, expiry_s, self.is_in_doubt
+            self.handle, self.next_number(), self._client_id, publishes_will, expiry_s, self.is_in_doubt, is_outage
         )
         self.request(request, lambda _: self._forget())
         if not self.link.is_open:

@@ -280,11 +280,19 @@ class Listeners:
         elif request.is_in_doubt:
             self._sessions.lose_reader(session)
             eviction = self.shard.evictions.evict(session)
-            eviction.publishes_will, eviction.expiry_s = request.publishes_will, request.expiry_s
+            eviction.publishes_will, eviction.expiry_s = request.publishes_will, self._expiry_s(session, request)
             eviction.waiters.append(respond)
         else:
-            self.shard.evictions.finish(session, publishes_will=request.publishes_will, expiry_s=request.expiry_s)
+            self.shard.evictions.finish(
+                session, publishes_will=request.publishes_will, expiry_s=self._expiry_s(session, request)
+            )
             respond()
+
+    def _expiry_s(self, session: Session, request: wire.Disconnect) -> int | None:
+        """After an outage, a persistent session that can have messages gets the grace period (P11)."""
+        if request.is_outage and request.expiry_s is None and session.record.expiry_s and session.subscriptions:
+            return max(session.record.expiry_s, self.shard.environment.failure_grace_ms // 1000)
+        return request.expiry_s
 
     def _join(self, link: ListenerLink, request: wire.Join) -> None:
         link.joining[request.handle] = None

@@ -324,9 +324,6 @@ class MqttSession:
         self._attachment.is_in_doubt |= not is_settled
         if self._delivery_timer is not None:
             self._delivery_timer.cancel()
-        if expiry_s is None and self.expiry_s and (is_outage or not self._attachment.link.is_open):
-            # The client may be unable to come back in time (P11).
-            expiry_s = max(self.expiry_s, self._requests.environment.failure_grace_ms // 1000)
         if expiry_s is not None:
             expiry_s = min(expiry_s, self._requests.environment.settings().session_expiry_s_max)
-        self._attachment.close(publishes_will=publishes_will, expiry_s=expiry_s)
+        self._attachment.close(publishes_will=publishes_will, expiry_s=expiry_s, is_outage=is_outage)
