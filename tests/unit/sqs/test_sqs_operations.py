@@ -237,6 +237,7 @@ def test_a_page_continues_after_a_name_that_has_gone() -> None:
         ("PurgeQueue", errors.Overloaded(), ("RequestThrottled", 503)),
         ("PurgeQueue", errors.UnsupportedVersion("\ud800"), ("UnsupportedOperation", 400)),
         ("PurgeQueue", errors.UnknownServerError(), ("InternalFailure", 500)),
+        ("PurgeQueue", errors.DiskFull(), ("ServiceUnavailable", 503)),
         ("ReceiveMessage", errors.QueueFull(), ("OverLimit", 403)),
         ("CreateQueue", errors.PreconditionFailed(), ("QueueNameExists", 400)),
         ("CreateQueue", errors.InvalidRequest(key="throughput_limit"), ("InvalidAttributeValue", 400)),

@@ -132,7 +132,7 @@ def _name_of(error: LogClusterError) -> str:
         return "OverLimit"
     if isinstance(error, errors.OverloadedError):
         return "RequestThrottled"
-    if error.retriable:
+    if error.retriable or isinstance(error, errors.DiskFull):
         return "ServiceUnavailable"
     if isinstance(error, errors.UnsupportedVersion | errors.TopicReadOnly):
         return "UnsupportedOperation"
