@@ -302,6 +302,7 @@ class Copier:
         """Give each track its mark. `ends` are the offsets that had been copied before the cut."""
         head = self._journal.head
         overdue = {topic.name for topic in topics if _may_have_lost_tombstones(topic, head, time_ms)}
+        compacted = {topic.name for topic in topics if topic.is_compacted}
         for partition, (start_offset, mark) in marks.items():
             if mark < ends.get(partition, 0):
                 reason = f"the source's partition {partition.partition} ends at offset {mark}, before {ends[partition]}"
@@ -311,6 +312,7 @@ class Copier:
             track.aim(mark, is_safe=head.seal is None, start_offset=start_offset)
             track.has_seal = head.seal is not None
             track.needs_every_offset = partition.topic in overdue
+            track.stops_at_mark = partition.topic in compacted
         self._stream.route()
 
     async def _seal(self, topics: Sequence[CutTopic], state: _State, time_ms: int) -> None:

@@ -75,6 +75,7 @@ class Track:
         can_search: the source's earlier batches can be compared if the last one does not tell.
         has_seal: the standby has a sealed cut, which may count the log's records as unprocessed.
         needs_every_offset: compaction may have removed a tombstone that was not copied, so a gap is a divergence.
+        stops_at_mark: the standby would compact later records by settings that the source may have changed.
     """
 
     partition: SourcePartition
@@ -91,6 +92,7 @@ class Track:
     can_search: bool = False
     has_seal: bool = True
     needs_every_offset: bool = False
+    stops_at_mark: bool = False
     _source_start_offset: int = 0
     _last_epoch: int = -1
     _last: Fingerprint | None = None
@@ -204,7 +206,7 @@ class Track:
                     "was compacted after delete.retention.ms, so the standby may have missed deletions"
                 )
             must_wait = self._is_staging or (header.is_control and base_offset >= self.safe_offset)
-            if must_wait and base_offset >= self.mark:
+            if (must_wait or self.stops_at_mark) and base_offset >= self.mark:
                 if self.end_offset < self.mark:
                     self._add(padding_batch(self.mark), self.mark, direct, staged)
                 self.is_blocked = True

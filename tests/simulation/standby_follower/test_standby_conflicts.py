@@ -1,11 +1,12 @@
 """A standby that has state of its own which conflicts with its source's."""
 
 import pytest
-from support.sim.backups import send
+from support.sim.backups import EAGER, send, values_of
 from support.sim.mqtt_sessions import MqttCluster
 from support.sim.standby_pair import play, with_standby
 
-from logcluster.model.errors import StandbyRefused
+from logcluster.apps.standby import ClusterSource
+from logcluster.model.errors import NotReady, StandbyRefused
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
 from logcluster.node.mqtt_sessions import MqttSessions
 
@@ -84,3 +85,25 @@ def test_mqtt_sessions_stay_with_their_excluded_topic():
         await with_standby(cluster.world, script)
 
     MqttCluster(brokers=1).run(main)
+
+
+def test_records_are_not_compacted_by_settings_that_the_source_no_longer_has(monkeypatch):
+    async def no_cut(*_):
+        raise NotReady("another partition has no leader")
+
+    async def script(primary, standby):
+        config = {"cleanup.policy": "compact", "segment.ms": 500, "min.cleanable.dirty.ratio": 0.01}
+        await primary.admin.create_topic("a", partitions=1, config=config)
+        values = [b"%d" % number for number in range(12)]
+        async with standby.following(primary):
+            with monkeypatch.context() as patch:
+                patch.setattr(ClusterSource, "cut", no_cut)
+                await primary.world.sleep_ms(500)
+                await primary.admin.alter_topic("a", {"cleanup.policy": "delete"})
+                for value in values:
+                    await send(primary.client, "a", [value], key=b"k")
+                    await primary.world.sleep_ms(1_000)
+        await standby.promote(primary)
+        assert await values_of(standby.client, "a") == values
+
+    play(script, settings={**EAGER, "data.checkpoint_interval_ms": 200})
