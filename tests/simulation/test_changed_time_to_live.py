@@ -1,4 +1,4 @@
-"""A longer time to live applies to stored expiry times too, even if the leader fails before it has rewritten them."""
+"""A queue expires no job by a time to live that has changed, or that has not started yet."""
 
 import asyncio
 
@@ -31,5 +31,33 @@ def test_the_next_leader_applies_a_longer_time_to_live(monkeypatch, reading_s):
         await asyncio.sleep(10)
         async with client.queue("t", group="g") as queue:
             assert [job.value for job in await queue.read(1, timeout_ms=2_000)] == [b"kept"]
+
+    backups.play(script)
+
+
+def test_a_longer_time_to_live_does_not_expire_a_redriven_job():
+    async def script(_world, client):
+        await client.admin.create_topic("t", partitions=1, config={"queue.group": "g", "queue.message.ttl.ms": 1_000})
+        await backups.send(client, "t", [b"kept"])
+        await asyncio.sleep(4)
+        await client.dead_letters.redrive("g", only_group=True)
+        await client.admin.alter_topic("t", {"queue.message.ttl.ms": 2_000})
+        await asyncio.sleep(3)
+        async with client.queue("t", group="g") as queue:
+            assert [job.value for job in await queue.read(1, timeout_ms=2_000)] == [b"kept"]
+
+    backups.play(script)
+
+
+def test_the_time_to_live_of_a_delayed_job_starts_when_its_queue_has_room():
+    async def script(_world, client):
+        limit = {"queue.length.max": 0, "queue.overflow": "reject-publish"}
+        config = {"queue.group": "g", "queue.message.ttl.ms": 12_000, **limit}
+        await client.admin.create_topic("t", partitions=1, config=config)
+        await backups.send(client, "t", [b"kept"], delay_ms=100)
+        await asyncio.sleep(15)
+        await client.admin.alter_topic("t", {"queue.length.max": 1})
+        async with client.queue("t", group="g") as queue:
+            assert [job.value for job in await queue.read(1, timeout_ms=20_000)] == [b"kept"]
 
     backups.play(script)

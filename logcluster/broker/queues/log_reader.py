@@ -162,7 +162,9 @@ class LogReader:
                 from_offset = left[0] if left else offsets[-1] + 1
                 for batch, found in portions:
                     times = dict(self._expiry.times(batch.cut))
-                    core.set_expiries([(offset, times.get(offset, 0)) for offset in found])
+                    # Under a time to live, only a redriven record has no expiry time. Its timestamp is the original's.
+                    timed = found if self._expiry.applied_rule[0] is None else filter(core.waiting.expires, found)
+                    core.set_expiries([(offset, times.get(offset, 0)) for offset in timed])
                 self._on_records()
         except LogClusterError as error:
             await self._environment.clock.sleep_ms(retry_pause_ms(error))  # a later `follow_queue` starts over

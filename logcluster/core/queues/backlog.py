@@ -175,6 +175,11 @@ class Backlog:
         """Whether an unfinished record has a time to live."""
         return bool(self._expiries)
 
+    def expires(self, offset: int) -> bool:
+        """Whether an unfinished record has an expiry time."""
+        history = self.delivery_states.kept.get(offset)
+        return offset in self._expiries if history is None else history.expires_at_ms > 0
+
     def set_expiries(self, expiries: Iterable[tuple[int, int]]) -> None:
         """Replace the expiry times of unfinished records; 0 means none."""
         for offset, expires_at_ms in expiries:

@@ -72,6 +72,10 @@ class WaitingRecords:
         """Whether an unfinished record that has been read has a time to live."""
         return self._backlog.has_expiries
 
+    def expires(self, offset: int) -> bool:
+        """Whether an unfinished record has an expiry time."""
+        return self._backlog.expires(offset)
+
     def has_expired(self, wall_ms: int) -> bool:
         """Whether more records have expired than the last call of `expire` has ended."""
         return self._backlog.is_due(wall_ms)

@@ -96,14 +96,14 @@ def _fits(content: bytes, *, size_bytes_max: int, needs_key: bool) -> bool:
     return not needs_key or pb.Record.FromString(content).HasField("key")
 
 
-def pack(flight: Flight, contents: Iterable[bytes]) -> bytes:
+def pack(flight: Flight, contents: Iterable[bytes], timestamp_ms: int) -> bytes:
     """The batch that a flight is."""
     records = []
     size_bytes = 0
     for content in contents:
         record = pb.Record.FromString(content)
         size_bytes += len(content)
-        records.append((flight.timestamp_ms, _key(record), _value(record), _headers(record)))
+        records.append((timestamp_ms, _key(record), _value(record), _headers(record)))
     return build_batch(
         records,
         compression=Compression.NONE if size_bytes <= _PLAIN_SIZE_BYTES_MAX else Compression.LZ4,

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.contents import pack, room_of
@@ -372,7 +373,9 @@ class ScheduleDispatcher(Listener):
 
     async def _send(self, topic: TopicImage, partition: int, flight: Flight, contents: list[bytes]) -> None:
         failpoint("schedules.flight.committed")
-        batch = pack(flight, contents)
+        # The wait for a full or unavailable topic must not count against its retention or time to live.
+        now_ms = stamp_ms(self._clock)
+        batch = pack(flight, contents, now_ms if now_ms - flight.timestamp_ms > LATE_MS else flight.timestamp_ms)
         await self._sender.send(topic.name, topic.topic_id, partition, batch, timeout_ms=SEND_TIMEOUT_MS)
         failpoint("schedules.flight.sent")
         self.delivered_count += len(flight.keys)
