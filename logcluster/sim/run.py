@@ -528,6 +528,7 @@ def not_converged(world: World, excused: frozenset[str]) -> list[str]:
         return [f"metadata offsets differ: {[image.offset for image in images]}"]
     return [
         f"{topic.name}-{number}: in-sync replicas {list(partition.in_sync_replicas)} of {list(partition.replicas)}"
+        + ("" if partition.move is None else f", during {partition.move}")
         for topic in images[0].topics.values()
         for number, partition in topic.partitions.items()
         if topic.name not in excused and sorted(partition.in_sync_replicas) != sorted(partition.replicas)

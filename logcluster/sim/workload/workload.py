@@ -434,7 +434,8 @@ class Workload:
     async def finish_moves(self, unfinished: Callable[[], list[str]], timeout_ms: int = 20_000) -> list[Finding]:
         """Start no more moves and remove their throttles; a finding for each item that `unfinished` still returns.
 
-        The other clients continue, so the moves must end under their writes.
+        The other clients continue, so the moves must end under their writes. Throttles are removed for the rest of the
+        run, because a rebalance can start further moves.
         """
         mover = self._actors.get(MOVER)
         if mover is None:
@@ -446,7 +447,6 @@ class Workload:
         deadline_ms = self.world.now_ms + timeout_ms
         while (left := unfinished()) and self.world.now_ms < deadline_ms:
             await self.world.sleep_ms(SUPERVISE_INTERVAL_MS)
-        lifter.kill("the moves have ended")
         return [Finding("move-unfinished", detail, self.world.now_ms, "liveness") for detail in left]
 
     async def catch_up_groups(self, timeout_ms: int = 30_000) -> list[Finding]:
