@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Literal, NamedTuple, TypeAlias
 
+from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     Binding,
@@ -83,7 +84,7 @@ def declarable(definitions: Definitions) -> Definitions:
 
 def alternate_of(exchange: Exchange) -> EntryKey | None:
     """Return the exchange that receives the messages which this one cannot route."""
-    name = exchange.arguments.get("alternate-exchange")
+    name = exchange.arguments.get(ALTERNATE_EXCHANGE)
     return EntryKey("exchange", exchange.virtual_host, name) if isinstance(name, str) else None
 
 
