@@ -163,7 +163,7 @@ class _Restore:
             self._warnings.append(
                 "offsets, queue progress and schedules are those of the backup, so earlier messages that were "
                 "processed, delivered or dead-lettered after the requested time are not delivered again; "
-                "an older backup, restored whole, still has them waiting"
+                "to get them, restore this backup without `--until`"
             )
         chosen = await self._targets(names)
         definitions = await self._definitions(chosen, is_whole_cluster=names is None)
