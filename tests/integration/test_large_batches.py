@@ -200,7 +200,14 @@ async def test_nothing_is_appended_when_the_leader_changed_meanwhile(world: Worl
     assert world[1].partition().log.log_end_offset == 0
 
 
-async def test_nothing_is_appended_after_the_deadline(world: World) -> None:
+async def test_nothing_is_appended_after_the_deadline(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    finish = batch_checks.BatchChecks._finish
+
+    async def finish_late(*args):
+        await asyncio.sleep(0.01)
+        return await finish(*args)
+
+    monkeypatch.setattr(batch_checks.BatchChecks, "_finish", finish_late)
     ack = (await send(world, LARGE, timeout_ms=1)).partitions[0]
     assert error_of(ack) is RequestTimedOut
     assert world[1].partition().log.log_end_offset == 0
