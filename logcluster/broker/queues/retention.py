@@ -18,6 +18,7 @@ from logcluster.broker.queues.reading import STORE_ERRORS
 from logcluster.broker.queues.stalls import read_failure
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.replica import Replica
 from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import is_internal
@@ -41,10 +42,16 @@ WAITING_MAX: Final = 10_000
 class _Hold:
     """Records of one partition that are to be deleted."""
 
-    def __init__(self, end_offset: int, began_ms: int) -> None:
+    def __init__(self, replica: Replica, end_offset: int, began_ms: int) -> None:
+        self._replica, self._config = replica, replica.config
         self.end_offset = end_offset
         self.began_ms = began_ms
         self.is_released = False
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the records are gone, or the settings that expired them have changed."""
+        return self.end_offset <= self._replica.start_offset or self._replica.config != self._config
 
 
 class RetentionGuard:
@@ -79,8 +86,8 @@ class RetentionGuard:
             return end_offset
         key, now_ms = partition.topic_id_partition, self._clock.monotonic_ms()
         hold = self._holds.get(key)
-        if hold is None or hold.end_offset <= partition.replica.start_offset:
-            hold = self._holds[key] = _Hold(end_offset, now_ms)
+        if hold is None or hold.is_outdated:
+            hold = self._holds[key] = _Hold(partition.replica, end_offset, now_ms)
             self._scope.spawn(self._wait(partition, hold), name=f"retention-{partition.topic_partition}")
             return 0
         if not hold.is_released and now_ms - hold.began_ms >= HOLD_MS_MAX:
@@ -106,7 +113,7 @@ class RetentionGuard:
             if is_free:
                 hold.is_released = True
                 break
-            if hold.end_offset <= partition.replica.start_offset or partition.log.failure is not None:
+            if hold.is_outdated or partition.log.failure is not None:
                 break
             await self._clock.sleep_ms(PAUSE_MS)
         self.on_release(partition)
@@ -130,7 +137,7 @@ class RetentionGuard:
         owes_letters = core.describe().archiving_count and not any(isinstance(one, STORE_ERRORS) for one in failures)
         if owes_letters or (is_store_down and hold.end_offset <= leadership.replica.log.log_start_offset):
             hold.began_ms = self._clock.monotonic_ms()
-        return expire_below(queue, hold.end_offset, self._clock.now_ms())
+        return not hold.is_outdated and expire_below(queue, hold.end_offset, self._clock.now_ms())
 
 
 def expire_below(queue: QueuePartitionDriver, end_offset: int, wall_ms: int) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.broker.coordinator_bench import in_virtual_time
 from support.broker.queue_broker import QueueBroker
@@ -80,6 +82,23 @@ async def test_a_record_in_a_workers_hands_is_waited_for() -> None:
         await bench.settle("w1", 0)
         await bench.pass_time(2_000)
         assert kept.log_start == 1 and letters(bench) == []
+
+
+@in_virtual_time
+async def test_no_more_records_expire_after_retention_is_raised() -> None:
+    async with QueueBroker(expired_action="drop") as bench, TaskScope("test") as scope:
+        bench.produce(b"a")
+        await bench.join()
+        await bench.take()
+        kept = Retention(bench, scope)
+        kept.delete(1)
+        await bench.pass_time(2_000)
+        replica = bench.partition.replica
+        replica.set_config(replace(replica.config, retention_ms=None))
+        kept.end_offset = 0
+        await bench.settle("w1", 0, kind="release", delay_ms=3_000)
+        await bench.pass_time(5_000)
+        assert await bench.values(wait_ms=2_000) == [b"a"]
 
 
 @in_virtual_time
