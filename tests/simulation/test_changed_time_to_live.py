@@ -61,3 +61,22 @@ def test_the_time_to_live_of_a_delayed_job_starts_when_its_queue_has_room():
             assert [job.value for job in await queue.read(1, timeout_ms=20_000)] == [b"kept"]
 
     backups.play(script)
+
+
+@pytest.mark.parametrize(
+    ("topic", "values"), [("amqp.q", [b"new", b"old"]), ("sqs.q", [b"new", b"old"]), ("t", [b"new"])]
+)
+def test_a_named_queue_does_not_judge_a_job_by_the_producers_timestamp(topic, values):
+    async def script(_world, client):
+        config = {"queue.group": topic, "queue.message.ttl.ms": 10_000}
+        await client.admin.create_topic(topic, partitions=1, config=config)
+        async with client.producer() as producer:
+            await asyncio.gather(producer.send(topic, b"new"), producer.send(topic, b"old", timestamp_ms=1_000))
+        await asyncio.sleep(5)
+        async with client.queue(topic, group=topic) as queue:
+            jobs = await queue.read(2, timeout_ms=2_000)
+            assert [job.value for job in jobs] == values
+            await queue.nack(jobs, delay_ms=6_000)
+            assert not await queue.read(1, timeout_ms=10_000)
+
+    backups.play(script)
