@@ -9,8 +9,12 @@ from support.sim.mqtt_sessions import MqttCluster
 from support.sim.relays import Relays
 from support.sim.tiered_cluster import play_tiered, values
 
-from logcluster.core.mqtt.messages import Properties
+from logcluster.core.mqtt.messages import Properties, Publication
+from logcluster.core.mqtt.requests import Will
+from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.queues import QueuePartitionKey
+from logcluster.model.routing.messages import Message
+from logcluster.node.leases import LeasesComponent
 from logcluster.node.queues import Queues
 
 pytestmark = pytest.mark.medium
@@ -153,3 +157,33 @@ def test_a_message_in_an_exclusive_queue_survives_the_correction_of_the_clock():
         assert inbox.numbers == [1]
 
     Relays(brokers=1, settings=SETTINGS).run(script)
+
+
+def test_what_a_broker_writes_before_it_accepts_a_correction_counts_from_the_later_clock():
+    async def script(cluster):
+        world, node = cluster.world, cluster.nodes[0]
+        await restart(world, -12 * HOUR_MS)
+        async with world.connect(world.driver) as client:
+            topic = await client.admin.create_topic("t", partitions=1)
+            await client.admin.create_topic("jobs", partitions=1, config={"message.timestamp.type": "LogAppendTime"})
+            node.clock.skew_ms = 0
+            corrected_ms = node.clock.now_ms()
+            device = await cluster.connect("device", will=Will(Publication(b"status", b"will", 1), 0))
+            for qos in (1, 2):
+                await device.publish("status", b"qos", qos=qos)
+            await device.close(publishes_will=True)
+            leases = node.node.components.require(LeasesComponent).leases
+            message = Message(None, b"once", [(MESSAGE_ID_HEADER, b"id")])
+            await cluster.on(0, leases.append_once("t", topic.topic_id, 0, [message]))
+            await backups.send(client, "t", [b"delayed"], deliver_at_ms=corrected_ms - 12 * HOUR_MS + 3_000)
+            await backups.send(client, "jobs", [b"job"])
+            async with client.queue("jobs", group="workers") as queue:
+                await (await queue.read(1, timeout_ms=2_000))[0].reject(reason="invalid")
+            await client.admin.groups.alter_offsets("readers", {("t", 0): 0})
+            await world.sleep_ms(GRACE_MS + 5_000)
+            records = [one for name in ("mqtt", "t", "jobs", "dlq.workers") for one in await cluster.logged(name)]
+            assert len(records) == 7
+            assert [one.value for one in records if one.timestamp_ms < corrected_ms] == []
+            assert "readers" in [one.group for one in await client.admin.groups.list()]
+
+    MqttCluster(brokers=1, **SETTINGS).run(script)
