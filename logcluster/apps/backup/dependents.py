@@ -54,12 +54,23 @@ async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions)
 
 async def _senders(admin: Admin, present: Definitions, topics: Set[str]) -> dict[str, str]:
     """A queue that is replaced is missing for a moment, and AMQP confirms and drops messages for a missing queue."""
+    replaced = [queue for queue in present.queues if queue.topic in topics]
     found: dict[str, str] = {}
-    with suppress(*DENIAL_TYPES.values()):
-        hosts = {one.virtual_host for one in (await admin.routing.connections()).connections}
-        for queue in present.queues:
-            if queue.topic in topics and queue.virtual_host in hosts:
-                found[queue.topic] = "AMQP clients in its virtual host"
+    if present.is_partial:
+        hidden = "unknown senders (ACLs hide AMQP definitions from this user)"
+        found = {topic: hidden for topic in topics if topic.startswith(RESOURCE_PREFIXES)}
+    if not replaced:
+        return found
+    try:
+        listing = await admin.routing.connections()
+    except tuple(DENIAL_TYPES.values()):
+        return found | {queue.topic: "unknown senders (this user may not list connections)" for queue in replaced}
+    hosts = {one.virtual_host for one in listing.connections}
+    for queue in replaced:
+        if queue.virtual_host in hosts:
+            found[queue.topic] = "AMQP clients in its virtual host"
+        elif listing.unreachable:
+            found[queue.topic] = f"unknown senders (broker {min(listing.unreachable)} did not list its connections)"
     routes = LetterRoutes(present)
     for queue in present.queues:
         if queue.topic not in topics:

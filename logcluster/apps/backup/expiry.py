@@ -13,7 +13,6 @@ from typing import Final
 from logcluster.apps.backup.targets import CALLS_MAX, Target
 from logcluster.client.client import Client
 from logcluster.core.metadata.config_keys import DAY_MS
-from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
 from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.record.compression import Compression
@@ -38,8 +37,6 @@ class RestoredAges:
     def __init__(self, client: Client, config: Mapping[str, str], warnings: list[str]) -> None:
         self._client, self._config, self._warnings = client, config, warnings
         self._oldest_ms: dict[str, int] = {}
-        self._queue_ttls_ms: dict[str, int] = {}
-        """Of the named queues, whose definitions overrule the settings."""
         self._first_expiry_ms: dict[str, int] = {}
         """The earliest time in an expiry header, for the topics that are queues."""
 
@@ -50,8 +47,6 @@ class RestoredAges:
         if not self._config.get(QUEUE_GROUP_KEY, target.source.config.get(QUEUE_GROUP_KEY)):
             _lower(self._oldest_ms, target.name, read_header(data).max_timestamp_ms)
             return
-        if target.name.startswith(NAMED_QUEUE_PREFIXES):
-            self._queue_ttls_ms[target.name] = int(target.source.config.get(_TTL_KEY, -1))
         for position, header in iterate_headers(data):
             _lower(self._oldest_ms, target.name, min(header.base_timestamp_ms, header.max_timestamp_ms))
             batch = data[position : position + header.size_bytes]
@@ -75,7 +70,7 @@ class RestoredAges:
             ):
                 outdated.append(name)
             expiry_ms = self._first_expiry_ms.get(name, now_ms + MARGIN_MS)
-            if (ttl_ms := self._queue_ttls_ms.get(name, int(config[_TTL_KEY].value))) >= 0:
+            if (ttl_ms := int(config[_TTL_KEY].value)) >= 0:
                 expiry_ms = min(expiry_ms, oldest_ms + ttl_ms)
             if expiry_ms < now_ms:
                 overdue.append(name)
@@ -96,10 +91,6 @@ class RestoredAges:
         return True
 
     def _warn(self, outdated: Sequence[str], kept: Sequence[str], expiring: Sequence[str]) -> None:
-        if _TTL_KEY in self._config and self._queue_ttls_ms:
-            self._warnings.append(
-                f"{_TTL_KEY} does not apply to AMQP and SQS queues: {listed(sorted(self._queue_ttls_ms))}"
-            )
         if outdated:
             self._warnings.append(
                 f"retention will soon delete records that are older than retention.ms: {listed(outdated)}; to keep "

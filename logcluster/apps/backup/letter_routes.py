@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
 
-from logcluster.apps.routing.entries import EntryKey, alternate_of, ends_of, key_of
+from logcluster.apps.routing.entries import alternate_of, entries_of, key_of
 from logcluster.client.admin.routing import RoutingAdmin
-from logcluster.core.catalog.matchers import DirectMatcher, Matcher, TopicMatcher
-from logcluster.core.catalog.validation import predeclared
+from logcluster.core.catalog.view import RoutingView
 from logcluster.model.errors import BackupRefused, UnsupportedVersion
-from logcluster.model.routing.entries import Binding, Definitions, NamedQueue
+from logcluster.model.ids import TopicId
+from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue
 
 
 async def check_letter_routes(
@@ -21,7 +22,7 @@ async def check_letter_routes(
     Raises:
         BackupRefused: such a queue has records, and the backup has the queues that its dead letters went to.
     """
-    queues = [queue for queue in restored.queues if _first_hop(queue)]
+    queues = [queue for queue in restored.queues if _has_route(queue)]
     if not queues:
         return []
     warnings: list[str] = []
@@ -39,55 +40,63 @@ async def check_letter_routes(
                 f"{queue.options.dead_letter_exchange!r} {lack} in this cluster"
             )
             if lacking and queue.topic in filled_topics and not present.is_partial:
-                options = " ".join(f"--topic {topic}" for topic in lacking)
-                raise BackupRefused(
-                    f"nothing was restored: {problem}",
-                    hint=f"add `{options}`, or first declare the exchange as in the backup, and bind its queue",
-                )
+                raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))
             warnings.append(problem)
     return warnings
 
 
-def _first_hop(queue: NamedQueue) -> EntryKey | None:
-    """None if the queue has no dead-letter exchange, or each message names its own destination."""
+def _remedy(lacking: list[str], restored: Definitions) -> str:
+    selected = {queue.topic for queue in restored.queues}
+    if options := " ".join(f"--topic {topic}" for topic in lacking if topic not in selected):
+        return f"add `{options}`, or first declare the exchange as in the backup, and bind its queue"
+    return "an exchange on that route differs from the one in the backup; delete it first"
+
+
+def _has_route(queue: NamedQueue) -> bool:
+    """False if the queue has no dead-letter exchange, or each message names its own destination."""
     exchange, key = queue.options.dead_letter_exchange, queue.options.dead_letter_routing_key
-    if exchange:
-        return EntryKey("exchange", queue.virtual_host, exchange)
-    return None if exchange is None or key is None else EntryKey("queue", queue.virtual_host, key)
+    return bool(exchange) or (exchange is not None and key is not None)
 
 
 class LetterRoutes:
     """Where dead letters can go by the union of some definitions. The last version of an exchange counts."""
 
     def __init__(self, *definitions: Definitions) -> None:
-        self._topics = {key_of(queue): queue.topic for some in definitions for queue in some.queues}
-        self._exchanges = {key_of(exchange): exchange for some in definitions for exchange in some.exchanges}
-        self._bindings: dict[EntryKey, list[Binding]] = {}
-        self._matchers: dict[EntryKey, Matcher] = {}
-        for number, binding in enumerate(binding for some in definitions for binding in some.bindings):
-            source = ends_of(binding)[0]
-            self._bindings.setdefault(source, []).append(binding)
-            exchange = self._exchanges.get(source) or predeclared(binding.virtual_host, binding.source)
-            if exchange is not None and exchange.type in ("direct", "topic"):
-                new = DirectMatcher() if exchange.type == "direct" else TopicMatcher()
-                self._matchers.setdefault(source, new).add(b"%d" % number, binding)
+        self._with_key = _PossibleRoutes(definitions, ("headers",))
+        self._without_key = _PossibleRoutes(definitions, ("headers", "direct", "topic"))
 
     def receivers(self, queue: NamedQueue) -> list[str]:
         """The topics of the queues that a queue's dead letters can reach."""
-        reached: set[EntryKey] = set()
-        hops = set() if (first := _first_hop(queue)) is None else {first}
-        while hops:
-            reached |= hops
-            hops = {
-                one for hop in hops for one in self._next_hops(hop, queue.options.dead_letter_routing_key)
-            } - reached
-        return sorted(self._topics[key] for key in reached if key in self._topics)
+        key = queue.options.dead_letter_routing_key
+        view = self._without_key if key is None else self._with_key
+        exchange = view.exchange(queue.virtual_host, queue.options.dead_letter_exchange or "")
+        if exchange is None or not _has_route(queue):
+            return []
+        return sorted(one.topic for one in view.route(exchange, [key or ""], dict))
 
-    def _next_hops(self, source: EntryKey, routing_key: str | None) -> Iterator[EntryKey]:
-        bindings: Iterable[Binding] = self._bindings.get(source, ())
-        if routing_key is not None and source in self._matchers:
-            bindings = self._matchers[source].match([routing_key], dict)
-        yield from (ends_of(binding)[1] for binding in bindings)
-        exchange = self._exchanges.get(source)
-        if exchange is not None and (alternate := alternate_of(exchange)) is not None:
-            yield alternate
+
+class _PossibleRoutes(RoutingView):
+    """The catalog's routing, except that an exchange whose choice depends on the message takes all its routes."""
+
+    def __init__(self, definitions: Collection[Definitions], undecided_types: Collection[str]) -> None:
+        super().__init__()
+        self._undecided_types = undecided_types
+        entries = {key_of(entry): entry for some in definitions for entry in entries_of(some)}
+        for number, entry in enumerate(entries.values()):
+            if isinstance(entry, NamedQueue):  # without a topic ID, it would count as pending
+                self.add(b"%d" % number, replace(entry, topic_id=TopicId(bytes(16))))
+            elif not isinstance(entry, str):
+                self.add(b"%d" % number, entry)
+            if isinstance(entry, Exchange) and entry.type in undecided_types and (other := alternate_of(entry)):
+                binding = Binding(
+                    virtual_host=entry.virtual_host,
+                    source=entry.name,
+                    destination=other.name,
+                    destination_type="exchange",
+                )
+                if other.name:
+                    self.add(b"alternate %d" % number, binding)
+
+    def exchange(self, virtual_host: str, name: str) -> Exchange | None:
+        found = super().exchange(virtual_host, name)
+        return replace(found, type="fanout") if found is not None and found.type in self._undecided_types else found

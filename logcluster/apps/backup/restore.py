@@ -182,20 +182,21 @@ class _Restore:
             await state.require_no_mqtt_state()
         await targets.update_resumed()
         counts: dict[str, int] = {}
+        gains_ms: dict[str, int] = {}
         if not targets.is_filled:
             await self._verify(targets, state)
             await targets.create()
             # A message for a closed queue is refused or waits, but one for a missing queue would be dropped.
             counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
-            ages = RestoredAges(self._client, config, self._warnings)
-            await self._fill(targets, state, ages)
-            counts |= await state.import_state(await ages.apply())
-            if targets.topics:
-                counts |= await state.import_mqtt(targets.topics[-1].topic_id)
-            # While the topics are closed: a repeated restore gets here again, and no dead letter lacks its route.
             adopting = [cloud_queues[target.name] for target in targets.topics if target.name in cloud_queues]
             counts |= await restore_cloud_queues(self._client._open(), adopting, self._warnings)
-        await targets.open()
+            ages = RestoredAges(self._client, config, self._warnings)
+            await self._fill(targets, state, ages)
+            gains_ms = await ages.apply()
+            counts |= await state.import_state(gains_ms)
+            if targets.topics:
+                counts |= await state.import_mqtt(targets.topics[-1].topic_id)
+        await targets.open(gains_ms)
         try:
             counts |= await state.import_rights()
         except LogClusterError as error:

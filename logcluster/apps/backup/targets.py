@@ -9,7 +9,7 @@ The `restore.id` setting of the topics is the only state of a restore, so it can
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -21,7 +21,8 @@ from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.core.metadata.topic_config import TTL_START_KEY
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
+from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
 from logcluster.model.errors import BackupRefused, InvalidConfig, TopicAlreadyExists, UnknownTopicOrPartition
 from logcluster.model.routing.entries import Definitions
 from logcluster.runtime.window import for_each
@@ -32,6 +33,8 @@ UPGRADE_WAIT_MS: Final = 5_000
 _CHECKING: Final = ".check"
 _DONE: Final = ".done"
 _MIN_IN_SYNC: Final = "min.insync.replicas"
+_DEFINED_KEYS: Final = ("queue.bytes.max", "queue.length.max", "queue.message.ttl.ms", "queue.overflow")
+"""The settings that a named queue takes from its definition."""
 
 
 def fit_replication(factor: int, config: Mapping[str, str], broker_count: int) -> tuple[int, dict[str, str]]:
@@ -50,6 +53,7 @@ class Target:
         is_optional: it holds the dead letters of a selected topic, and is left out if the cluster has its own.
         existing: the topic that had the name when the restore began.
         restore_id: the `restore.id` of `existing`.
+        has_ttl_start: the time to live of `existing` has been restarted.
     """
 
     source: StoredTopic
@@ -58,6 +62,11 @@ class Target:
     existing: TopicFacts | None = None
     restore_id: str = ""
     topic_id: bytes = b""
+    has_ttl_start: bool = False
+
+    @property
+    def is_named_queue(self) -> bool:
+        return self.name.startswith(NAMED_QUEUE_PREFIXES) and self.source.config.get(QUEUE_GROUP_KEY) == self.name
 
 
 class Targets:
@@ -103,7 +112,9 @@ class Targets:
         async def look(target: Target) -> None:
             if target.name in existing:
                 with suppress(UnknownTopicOrPartition):
-                    setting = (await self._admin.describe_config(target.name)).get(SETTING)
+                    config = await self._admin.describe_config(target.name)
+                    target.has_ttl_start = TTL_START_KEY in config and not config[TTL_START_KEY].is_default
+                    setting = config.get(SETTING)
                     target.existing, target.restore_id = existing[target.name], "" if setting is None else setting.value
 
         await for_each(self.topics, look, count_max=CALLS_MAX)
@@ -122,6 +133,13 @@ class Targets:
         await self._require_empty(sorted(names - resumed), is_whole_cluster=is_whole_cluster, hint=hint)
         await for_each(self.topics, self._validate, count_max=CALLS_MAX)
         self._note_replication()
+        if any(target.is_named_queue for target in self.topics):
+            self.warnings += [
+                f"{key} does not apply to AMQP and SQS queues" for key in _DEFINED_KEYS if key in self._config
+            ]
+
+    def _overrides(self, target: Target) -> dict[str, str]:
+        return {key: text for key, text in self._config.items() if not (target.is_named_queue and key in _DEFINED_KEYS)}
 
     async def _require_empty(self, names: list[str], *, is_whole_cluster: bool, hint: str) -> None:
         replaced = {target.name for target in self.topics}.intersection(names)
@@ -180,7 +198,7 @@ class Targets:
             target.name,
             partitions=len(source.partitions),
             replication_factor=replication_factor,
-            config={**config, **self._config, SETTING: self.restore_id},
+            config={**config, **self._overrides(target), SETTING: self.restore_id},
             validate_only=validate_only,
             timeout_ms=self._timeout_ms,
         )
@@ -240,13 +258,21 @@ class Targets:
         resumed = [
             target for target in self.topics if self.is_resumed(target) or (self.is_filled and not target.is_optional)
         ]
-        if self._config:
-            await for_each(
-                resumed, lambda target: self._admin.alter_topic(target.name, self._config), count_max=CALLS_MAX
-            )
+        await for_each(
+            filter(self._overrides, resumed),
+            lambda target: self._admin.alter_topic(target.name, self._overrides(target)),
+            count_max=CALLS_MAX,
+        )
 
-    async def open(self) -> None:
-        """Let clients use the topics."""
+    async def open(self, restarted: Collection[str] = ()) -> None:
+        """Let clients use the topics. A time to live that the restore has `restarted` counts from now."""
+
+        async def open_topic(target: Target) -> None:
+            is_restarted = target.has_ttl_start if self.is_filled else target.name in restarted
+            if is_restarted and TTL_START_KEY not in self._config:
+                await self._admin.alter_topic(target.name, {TTL_START_KEY: self._context.cluster_time_ms()})
+            await self._admin.alter_topic(target.name, unset=[SETTING])
+
         if not self.topics:
             return
         *others, last = self.topics
@@ -254,7 +280,5 @@ class Targets:
             others = [target for target in others if self.is_resumed(target)]
         else:
             await self._admin.alter_topic(last.name, {SETTING: self.restore_id + _DONE})
-        await for_each(
-            others, lambda target: self._admin.alter_topic(target.name, unset=[SETTING]), count_max=CALLS_MAX
-        )
-        await self._admin.alter_topic(last.name, unset=[SETTING])
+        await for_each(others, open_topic, count_max=CALLS_MAX)
+        await open_topic(last)

@@ -1,5 +1,6 @@
 """A restore keeps the messages of a queue, or says that it cannot."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -9,10 +10,13 @@ from support.sim.cloud_queues import CloudCluster
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.backup.expiry import RestoredAges
+from logcluster.apps.backup.letter_routes import LetterRoutes
+from logcluster.apps.backup.targets import Targets
+from logcluster.client.admin.routing import ConnectionListing
 from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.model.caller import THIS_NODE
-from logcluster.model.errors import BackupRefused
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.model.errors import BackupRefused, ClusterAuthorizationFailed, RequestTimedOut
+from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue
 from logcluster.node.cloud_queues import CloudQueues
 
 TTL_MS = 3_000
@@ -195,7 +199,7 @@ def test_a_time_to_live_that_the_queue_overrules_expires_nothing(stores, ttl_ms)
 @pytest.mark.parametrize("sender", ["dead letters", "clients"])
 def test_an_empty_queue_is_not_replaced_while_messages_can_arrive(stores, monkeypatch, sender):
     async def connections(_):
-        return SimpleNamespace(connections=[SimpleNamespace(virtual_host="/")])
+        return SimpleNamespace(connections=[SimpleNamespace(virtual_host="/")], unreachable={})
 
     async def target(_world, client):
         routing = client.admin.routing
@@ -206,6 +210,92 @@ def test_an_empty_queue_is_not_replaced_while_messages_can_arrive(stores, monkey
             await routing.declare_queue(NamedQueue(name="retry", arguments={"x-dead-letter-exchange": "dlx"}))
         with pytest.raises(BackupRefused, match=sender):
             await restore_backup(client, stores[0], topics=["amqp.dead"])
+
+    play(target)
+
+
+@pytest.mark.parametrize("obstacle", ["broker 7", "may not list", "ACLs hide"])
+def test_an_empty_queue_is_not_replaced_while_its_senders_are_unknown(stores, monkeypatch, obstacle):
+    async def connections(_):
+        if obstacle == "may not list":
+            raise ClusterAuthorizationFailed("denied")
+        return ConnectionListing(connections=(), unreachable={7: "timed out"} if obstacle == "broker 7" else {})
+
+    async def target(_world, client):
+        async def definitions(_):
+            return present
+
+        routing = client.admin.routing
+        await declare_route(routing)
+        present = replace(await routing.definitions(), is_partial=obstacle == "ACLs hide")
+        monkeypatch.setattr(type(routing), "connections", connections)
+        monkeypatch.setattr(type(routing), "definitions", definitions)
+        with pytest.raises(BackupRefused, match=obstacle):
+            await restore_backup(client, stores[0], topics=["amqp.dead"])
+        await routing.delete_queue("dead")
+        await restore_backup(client, stores[0], topics=["amqp.dead"])
+
+    play(target)
+
+
+@pytest.mark.parametrize(
+    ("kind", "key", "expected"),
+    [
+        ("direct", "job", ["amqp.dead"]),
+        ("topic", "other", ["amqp.rest"]),
+        ("fanout", None, ["amqp.dead"]),
+        ("direct", None, ["amqp.dead", "amqp.rest"]),
+        ("headers", "job", ["amqp.dead", "amqp.rest"]),
+    ],
+)
+def test_an_alternate_exchange_is_a_route_unless_a_binding_must_match(kind, key, expected):
+    definitions = Definitions(
+        exchanges=(Exchange(name="dlx", type=kind, arguments={"alternate-exchange": "amq.fanout"}),),
+        queues=(NamedQueue(name="dead"), NamedQueue(name="rest")),
+        bindings=(
+            Binding(source="dlx", destination="dead", routing_key="job", arguments={"a": 1}),
+            Binding(source="amq.fanout", destination="rest"),
+        ),
+    )
+    queue = NamedQueue(name="retry")
+    queue = replace(queue, options=replace(queue.options, dead_letter_exchange="dlx", dead_letter_routing_key=key))
+    assert LetterRoutes(definitions).receivers(queue) == expected
+
+
+def test_an_sqs_queue_has_its_attributes_while_it_is_filled(old_backup, monkeypatch):
+    apply = RestoredAges.apply
+
+    async def target(world, client):
+        async def create_first(ages):
+            node = world.nodes[0]
+            queues = node.node.components.require(CloudQueues).definitions
+            await node.process.spawn(queues.create(THIS_NODE, "leased", {}, {}), name="create")
+            return await apply(ages)
+
+        monkeypatch.setattr(RestoredAges, "apply", create_first)
+        await restore_backup(client, old_backup)
+        assert (await client.admin.describe_config("sqs.leased"))["queue.message.ttl.ms"].value == "60000"
+
+    play(target)
+
+
+@pytest.mark.parametrize("step", ["filling", "opening"])
+def test_a_restore_that_is_resumed_later_expires_nothing(stores, monkeypatch, step):
+    async def interrupted(targets, *_):
+        if step == "opening":
+            await targets._admin.alter_topic("amqp.retry", {"restore.id": targets.restore_id + ".done"})
+        raise RequestTimedOut("interrupted")
+
+    async def target(world, client):
+        config = {"queue.message.ttl.ms": 1} if step == "filling" else {}
+        with monkeypatch.context() as patch, pytest.raises(RequestTimedOut):  # noqa: PT012
+            patch.setattr(Targets, "open", interrupted)
+            await restore_backup(client, stores[0], config=config)
+        await world.sleep_ms(2 * TTL_MS)
+        await restore_backup(client, stores[0], config=config)
+        await world.sleep_ms(500)
+        async with client.queue("amqp.retry", group="amqp.retry") as queue:
+            assert [one.value for one in await queue.read(1, timeout_ms=1_500)] == [b"job"]
 
     play(target)
 
@@ -258,8 +348,9 @@ def test_an_exchange_of_another_type_that_breaks_the_route_prevents_the_restore(
 
     async def target(_world, client):
         await client.admin.routing.declare_exchange(Exchange(name="dlx", type="direct"))
-        with pytest.raises(BackupRefused, match="exchange 'dlx'"):
+        with pytest.raises(BackupRefused, match="exchange 'dlx'") as refusal:
             await restore_backup(client, store)
+        assert "--topic" not in refusal.value.hint
 
     play(source)
     play(target)
