@@ -15,6 +15,7 @@ from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
 from logcluster.apps.backup.state.definitions import save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
+from logcluster.apps.standby.handover import record_handover
 from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import read_head, read_removals
 from logcluster.apps.standby.source import EXCLUDE_HINT, Fetched, SourceCut, SourcePartition, Wanted
@@ -23,6 +24,7 @@ from logcluster.apps.standby.tracks import vanished
 from logcluster.apps.standby.values import FollowOptions
 from logcluster.client.client import Client
 from logcluster.client.connections import call
+from logcluster.core.metadata.handovers import Handover
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.standby_topics import STALE
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
@@ -86,7 +88,10 @@ class ClusterSource:
                 ) as cut,
             ):
                 topic_ids = {topic.name: topic.topic_id for topic in cut.topics}
-                await reads.submit(partial(save_amqp, write_section, topic_ids))
+                # A promotion needs the other queues' definitions to tell which routes it would break.
+                listed = {} if self._selects is None else await self._client.admin.list_topics()
+                all_ids = {name: topic.topic_id for name, topic in listed.items()} | topic_ids
+                await reads.submit(partial(save_amqp, write_section, all_ids))
                 await reads.submit(partial(save_cloud_queues, context, write_section, topic_ids))
         except NotReady as error:
             raise NotReady(error.message, hint=_NO_CUT_HINT) from error
@@ -99,6 +104,7 @@ class ClusterSource:
             await context.metadata.refresh()
         if any(topic.standby_source and not topic.standby_source.endswith(STALE) for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
+        warnings += [f"the source's topic {name!r} is being restored, so it is not copied" for name in cut.left_out]
         return SourceCut(cut.cluster_id, cut.started_ms, cut.topics, tuple(warnings))
 
     def _knows(self, topics: Sequence[CutTopic]) -> bool:
@@ -175,6 +181,22 @@ class ClusterSource:
         if any(result.error is not None for result in results):
             context.metadata.request_refresh()
         return results
+
+    async def hand_over(self, options: FollowOptions, standby_id: str) -> list[str]:
+        """Have the cluster refuse new topics once it is frozen, or return a warning.
+
+        Args:
+            options: What the standby follows.
+            standby_id: The ID of the standby.
+        """
+        handover = Handover(options.topics, options.exclude, self._context.cluster_time_ms())
+        try:
+            await record_handover(self._client, standby_id, handover)
+        except LogClusterError as error:
+            if error.retriable:
+                raise
+            return [f"the old primary may accept new topics and queues, whose records stay there: {error.message}"]
+        return []
 
     async def freeze(self, topics: Sequence[CutTopic], standby_id: str, *, timeout_ms: int) -> None:
         """Make the topics a standby of the other cluster, and end their transactions."""

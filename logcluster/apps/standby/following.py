@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.standby.copier import Copier, SourceFailed
+from logcluster.apps.standby.handover import note_following
 from logcluster.apps.standby.head import Head, check_may_follow, status_of
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.plans import Recopy
@@ -110,6 +111,7 @@ async def follow(
     if is_first:
         await check_first_follow(client, source, start(newest), Recopy(patterns), is_new=newest is None, once=once)
     async with claim_journal(client, start) as journal:
+        await note_following(client, source_id)
         follower = Follower(client, source, journal, recopy=patterns, on_status=on_status)
         await follower.attend(follower.copy_cut(timeout_ms) if once else follower.run())
         return status_of(replace(journal.head, is_stopped=False), clock.now_ms())

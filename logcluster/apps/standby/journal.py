@@ -121,6 +121,11 @@ def _fetched(result: FetchedBatches | LogClusterError | None) -> FetchedBatches:
     return result
 
 
+async def create_journal(client: Client) -> None:
+    """Create the topic, unless it exists."""
+    await client.admin.create_topic(STANDBY_JOURNAL_TOPIC, partitions=2, config=_CONFIG, exist_ok=True)
+
+
 @asynccontextmanager
 async def claim_journal(client: Client, start: Callable[[Head | None], Head]) -> AsyncIterator[Journal]:
     """Become the only writer of the journal, and create it if necessary.
@@ -130,7 +135,7 @@ async def claim_journal(client: Client, start: Callable[[Head | None], Head]) ->
             earlier writer is fenced, so that a refused caller disturbs nobody.
     """
     start(await read_head(client))
-    await client.admin.create_topic(STANDBY_JOURNAL_TOPIC, partitions=2, config=_CONFIG, exist_ok=True)
+    await create_journal(client)
     async with (
         client.producer(
             transactional_id=STANDBY_JOURNAL_TOPIC, linger_ms=0, delivery_timeout_ms=WRITE_TIMEOUT_MS

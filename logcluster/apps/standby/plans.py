@@ -87,10 +87,13 @@ def plan_topics(
     copies = [name for name, one in remaining.items() if one.standby_source == head.source_id]
     unproved = [name for name in copies if head.options.selects(name) and not recopy.allows(name)]
     known = {name: link.source_id for name, link in links.items() if link.source_id}
-    if unproved and not known and source_names.isdisjoint(copies):
+    have_vanished = not known and source_names.isdisjoint(copies)
+    if unproved and have_vanished:
         raise vanished(unproved)  # without links, the source cannot be asked whether it deleted them
     for name, one in list(remaining.items()):
-        # A demoted primary may lack links, and a follower may have died before it could record one.
+        if name in links and name not in known and not have_vanished:
+            continue  # an original of a demoted primary, which the source is not known to have taken over
+        # A follower may have died before it could record a link.
         is_in_source = known[name] in source_ids if name in known else name in source_names
         if one.standby_source == head.source_id and head.options.selects(name) and not is_in_source:
             dropped[name] = remaining.pop(name).topic_id

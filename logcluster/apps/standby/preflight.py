@@ -13,6 +13,7 @@ from logcluster.apps.standby.topics import survey
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError, StandbyRefused
+from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 
 
 async def check_first_follow(
@@ -39,7 +40,7 @@ async def check_first_follow(
             yield part
 
     existing, own_id = await survey(client), client.cluster_id or ""
-    has_own_topics = not all(topic.standby_source for topic in existing.values())
+    has_own_topics = not all(topic.standby_source for name, topic in existing.items() if name != STANDBY_JOURNAL_TOPIC)
     try:
         cut = await AdminCalls(client._open()).retry(
             lambda _left_ms: source.cut(keep_rights), is_worth_it=lambda error: error.retriable and has_own_topics

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 from typing import Final
 
 from logcluster.apps.backup.leaders import PartitionLeader
-from logcluster.apps.backup.state import StateRestore, mqtt, sections
+from logcluster.apps.backup.state import StateRestore, sections
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import delete_outdated_exchanges, read_definitions, restore_definitions
 from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore
@@ -16,11 +15,15 @@ from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.routing.entries import with_topics
 from logcluster.apps.standby.cluster_source import ClusterSource
 from logcluster.apps.standby.copier import OPENS_MAX, sealed_sections
+from logcluster.apps.standby.expiry import restart_times_to_live
 from logcluster.apps.standby.following import TIMEOUT_MS_DEFAULT, Follower
+from logcluster.apps.standby.handover import end_handover
 from logcluster.apps.standby.head import Head, Link, Seal
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
+from logcluster.apps.standby.losses import find_losses
 from logcluster.apps.standby.plans import Existing
+from logcluster.apps.standby.selected_state import copy_queue_settings, mqtt_sections, without_other_prepared
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.status import DEMOTED, PROMOTING, UNSEALED, demoted_topics
 from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
@@ -28,7 +31,7 @@ from logcluster.apps.standby.values import Promotion
 from logcluster.client.client import Client
 from logcluster.client.connections import call
 from logcluster.core.metadata.standby_topics import STALE, read_only_error
-from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
@@ -43,7 +46,9 @@ FORCE_HINT: Final = (
 )
 
 
-async def promote(client: Client, source: Source | None, *, timeout_ms: int = TIMEOUT_MS_DEFAULT) -> Promotion:
+async def promote(
+    client: Client, source: Source | None, *, timeout_ms: int = TIMEOUT_MS_DEFAULT, allow_loss: bool = False
+) -> Promotion:
     """Make a standby the primary. It fences the follower. After an interruption, call it again.
 
     Args:
@@ -52,9 +57,12 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
             promotion is forced: the cluster continues from the last complete cut. A demoted primary that has not
             followed yet continues from its own state.
         timeout_ms: How long a partition may be unavailable, or the source in use, in milliseconds.
+        allow_loss: Only warn, as a forced promotion does, if MQTT sessions, prepared transactions, recurring schedules
+            or dead-letter routes would be lost.
 
     Raises:
-        StandbyRefused: The cluster is not a standby, the source cannot be reached, or no copy is complete.
+        StandbyRefused: The cluster is not a standby, the source cannot be reached, no copy is complete, or a planned
+            promotion would lose state.
         StandbyDiverged: A topic cannot be copied completely.
         StandbyFenced: Another promotion has taken over.
     """
@@ -89,11 +97,11 @@ async def promote(client: Client, source: Source | None, *, timeout_ms: int = TI
         follower = Follower(client, source, journal)
 
         async def run() -> Promotion:
+            is_late = True
             if source is not None and journal.head.is_following:
-                check = partial(_check_mqtt, client, journal)
-                await _copy_the_rest(follower, source, client.cluster_id or "", check, timeout_ms)
+                is_late = await _copy_the_rest(client, journal, follower, source, timeout_ms, allow_loss=allow_loss)
                 await journal.write(stage="promoting", is_planned=True)
-            return await _Promoter(client, journal, timeout_ms).run()
+            return await _Promoter(client, journal, timeout_ms, is_late=is_late).run()
 
         return await follower.attend(run())
 
@@ -118,44 +126,61 @@ async def _check_source(source: Source, expected_id: str) -> None:
         )
 
 
-async def _mqtt_sections(journal: Journal, seal: Seal) -> list[str]:
-    """The MQTT state to import. It stays with its topics if those are excluded, because they remain in use."""
-    options = journal.head.options
-    found = [] if options.topics else [name for name in mqtt.TOPICS if name in seal.sections]
-    topics = await mqtt.log_topics(sealed_sections(journal, seal), found) if options.exclude else ()
-    return [] if topics and not any(map(options.selects, topics)) else found
+async def _check_losses(client: Client, journal: Journal, *, allow_loss: bool) -> list[str]:
+    """Refuse a planned promotion that would lose state, or return the warnings if that is allowed."""
+    losses = await find_losses(client, journal)
+    if not allow_loss:
+        await _check_mqtt(client, journal)
+        if losses:
+            raise StandbyRefused(
+                "it would lose state: " + "; ".join(loss.message for loss in losses),
+                hint="; ".join([*(loss.hint for loss in losses), "or accept that with --allow-loss"]),
+            )
+    return [loss.message for loss in losses]
 
 
 async def _check_mqtt(client: Client, journal: Journal) -> None:
     """Refuse a planned promotion that would leave the MQTT sessions behind."""
     seal = journal.head.seal
-    if seal is not None and (found := await _mqtt_sections(journal, seal)):
+    if seal is not None and (
+        found := await mqtt_sections(sealed_sections(journal, seal), seal.sections, journal.head.options)
+    ):
         try:
             await (await StateRestore.open(client, sealed_sections(journal, seal), mqtt_sections=found)).check_mqtt()
         except BackupRefused as error:
             raise StandbyRefused(
                 f"the MQTT sessions and retained messages cannot be copied: {error.message}",
-                hint="run `logcluster standby follow` on a new cluster with the source's mqtt.partitions, or stop the "
-                "applications and give up the sessions with `logcluster standby promote --force`",
+                hint="run `logcluster standby follow` on a new cluster with the source's mqtt.partitions, or give up "
+                "the sessions with --allow-loss",
             ) from error
 
 
 async def _copy_the_rest(
-    follower: Follower, source: Source, own_id: str, check: Callable[[], Awaitable[None]], timeout_ms: int
-) -> None:
-    """Catch up while the source is in use, and then until a cut has only topics that were frozen before it."""
+    client: Client, journal: Journal, follower: Follower, source: Source, timeout_ms: int, *, allow_loss: bool
+) -> bool:
+    """Catch up while the source is in use, and then until a cut has only topics that were frozen before it.
+
+    Returns whether an earlier attempt had already frozen topics.
+    """
+    own_id, was_frozen, warnings = client.cluster_id or "", False, list[str]()
     frozen: set[tuple[TopicId, int]] | None = None
     try:
         for round_number in range(ROUNDS_MAX):
             topics = await follower.copy_cut(timeout_ms)
             if not round_number:
-                await check()
+                was_frozen = any(topic.standby_source for topic in topics)
+                await _check_losses(client, journal, allow_loss=allow_loss)
+                if isinstance(source, ClusterSource):
+                    warnings = await source.hand_over(journal.head.options, own_id)
             shapes = {(topic.topic_id, len(topic.partitions)) for topic in topics}
             new = [topic for topic in topics if (topic.topic_id, len(topic.partitions)) not in (frozen or ())]
             if round_number >= STRICT_ROUNDS:  # where queues come and go, every cut has new ones
                 new = [topic for topic in new if any(mark.end_offset for mark in topic.partitions)]
             if round_number and not new:
-                return await follower.stop_copying()
+                await follower.stop_copying()
+                warnings += await _check_losses(client, journal, allow_loss=allow_loss)
+                await journal.write(warnings=(*journal.head.warnings, *warnings))
+                return was_frozen
             frozen = shapes
             await source.freeze(topics, own_id, timeout_ms=timeout_ms)
         raise StandbyRefused(
@@ -165,7 +190,7 @@ async def _copy_the_rest(
     except StandbyFenced:
         raise
     except LogClusterError as error:
-        may_be_frozen = frozen is not None and isinstance(source, ClusterSource)
+        may_be_frozen = (was_frozen or frozen is not None) and isinstance(source, ClusterSource)
         state = "the follower has stopped" + (", and topics of the source may be read-only" if may_be_frozen else "")
         again = "then run `logcluster standby promote` again, or restart `logcluster standby follow`"
         has_choices = "--force" in error.hint and "standby follow" in error.hint
@@ -180,10 +205,15 @@ def _stale_warning(name: str) -> str:
 
 
 class _Promoter:
-    """The steps from the stage `promoting` on. Each may be repeated."""
+    """The steps from the stage `promoting` on. Each may be repeated.
 
-    def __init__(self, client: Client, journal: Journal, timeout_ms: int) -> None:
+    Args:
+        is_late: consumers may have been without the topics for longer than a switch takes.
+    """
+
+    def __init__(self, client: Client, journal: Journal, timeout_ms: int, *, is_late: bool) -> None:
         self._client = client
+        self._is_late = is_late
         self._context = client._open()
         self._journal = journal
         self._timeout_ms = timeout_ms
@@ -203,11 +233,16 @@ class _Promoter:
             await delete_topics(self._client, journal.head.dropped, {})
             topics = await self._fence()
             if journal.head.stage == "promoting":
+                await self._note_losses()
                 await self._complete(topics)
                 # From here on clients may use some topics, so no state is imported again.
                 await journal.write(stage="opening")
             stale = [name for name, topic in topics.items() if topic.standby_source.endswith(STALE)]
-            await self._open({name: topic for name, topic in topics.items() if name not in stale})
+            closed = {name: topic for name, topic in topics.items() if name not in stale}
+            if self._is_late:  # otherwise every switch would prolong the delays that are built from times to live
+                self._warnings += await restart_times_to_live(self._client, closed, self._outage_ms())
+            await end_handover(self._client, self._source_id)
+            await self._open(closed)
             self._warnings += map(_stale_warning, stale)
             self._warnings += [text for text in journal.head.warnings if STANDBY_SOURCE_KEY not in text]
             seal = None if journal.head.seal is None else Seal(self._seal.time_ms, {}, {})
@@ -222,6 +257,20 @@ class _Promoter:
             counts=self._counts,
             warnings=tuple(self._warnings),
         )
+
+    def _outage_ms(self) -> int:
+        return max(0, self._context.clock.now_ms() - self._seal.time_ms) if self._seal.time_ms else 0
+
+    async def _note_losses(self) -> None:
+        """A forced or resumed promotion only warns. The journal keeps that, because the evidence is overwritten."""
+        if not self._is_late:
+            return  # it has just been checked
+        try:
+            found = [loss.message for loss in await find_losses(self._client, self._journal)]
+        except LogClusterError as error:
+            found = [f"this cluster's own state could not be compared with the source's: {error.message}"]
+        if found:
+            await self._journal.write(warnings=tuple(dict.fromkeys([*self._journal.head.warnings, *found])))
 
     async def _fence(self) -> dict[str, Existing]:
         """Take the standby's topics from the followers, and return them with their new settings."""
@@ -245,7 +294,7 @@ class _Promoter:
     async def _complete(self, topics: Mapping[str, Existing]) -> None:
         sealed = {name: topic for name, topic in topics.items() if topic.standby_source == self._token}
         self._note_incomplete(topics)
-        state = await self._open_state(sealed)
+        state = await self._open_state()
         logs: dict[LogKey, StandbyLog] = {}
         self._context.metadata.add_topics(*topics)
 
@@ -289,17 +338,13 @@ class _Promoter:
             elif link.divergence:
                 self._warnings.append(f"topic {name!r} had diverged from the source: {link.divergence}")
 
-    async def _open_state(self, sealed: Mapping[str, Existing]) -> StateRestore:
-        found = await _mqtt_sections(self._journal, self._seal)
+    async def _open_state(self) -> StateRestore:
+        options = self._journal.head.options
+        found = await mqtt_sections(self._read_section, self._seal.sections, options)
+        read_section = await without_other_prepared(self._read_section, options)
 
-        async def opened(mqtt_sections: list[str]) -> StateRestore:
-            state = await StateRestore.open(
-                self._client,
-                self._read_section,
-                topics=None if self._is_whole_cluster else {name: name for name in sealed},
-                mqtt_sections=mqtt_sections,
-                standby_source=self._token,
-            )
+        async def opened(names: list[str]) -> StateRestore:
+            state = await StateRestore.open(self._client, read_section, mqtt_sections=names, standby_source=self._token)
             await state.check()
             return state
 
@@ -329,7 +374,7 @@ class _Promoter:
     async def _clear_state(self) -> None:
         """Delete what the cluster has from its time as a primary."""
         internal = await self._client.admin.list_topics(include_internal=True)
-        names = (QUEUE_TOPIC, SCHEDULE_TOPIC, *([TRANSACTION_TOPIC] if self._is_whole_cluster else []))
+        names = (QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC)
 
         async def clear(item: tuple[str, int]) -> None:
             name, index = item
@@ -343,7 +388,10 @@ class _Promoter:
         await for_each(shards, clear, count_max=CALLS_MAX)
 
     async def _import_state(self, state: StateRestore, sealed: Mapping[str, Existing]) -> None:
-        counts = await state.import_state()
+        if not self._is_whole_cluster:
+            self._warnings += await copy_queue_settings(self._client, self._read_section, sealed)
+        restarted = [name for name, topic in sealed.items() if self._is_late and topic.config.get(QUEUE_GROUP_KEY)]
+        counts = await state.import_state(dict.fromkeys(restarted, self._outage_ms()))
         self._counts |= {kind: count for kind, count in counts.items() if not kind.endswith("_settings")}
         self._counts |= await state.import_mqtt(bytes.fromhex(sealed[max(sealed)].topic_id))
         if sections.DEFINITIONS in self._seal.sections:

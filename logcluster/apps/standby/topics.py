@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 from logcluster.apps.backup.cut import CutTopic
@@ -16,7 +17,7 @@ from logcluster.apps.standby.plans import Existing, Recopy, plan_topics
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
-from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TTL_START_KEY
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.runtime.window import for_each
@@ -130,6 +131,8 @@ class TopicMirror:
             is_own = not one.standby_source and name != STANDBY_JOURNAL_TOPIC
             if is_own and name not in shapes and matches(name, self._recopy.patterns):
                 self.warnings[name] = f"topic {name!r} is not copied from the source, so it is kept, and is writable"
+            elif name in links and not links[name].source_id and journal.head.options.selects(name):
+                self.warnings[name] = f"topic {name!r} is kept, because the source is not known to have taken it over"
         self._mirrored = shapes
 
     def deletions(self) -> dict[str, Any]:
@@ -156,6 +159,9 @@ class TopicMirror:
             try:
                 await change(topic, factor, config)
             except InvalidConfig as error:
+                if error.facts.get("key") == TTL_START_KEY and TTL_START_KEY in config:  # below feature level 4
+                    del config[TTL_START_KEY]
+                    return await self._with_fallback(replace(topic, config=config), change)
                 if "missing_setting" not in error.facts:
                     raise
                 self.warnings[topic.name] = f"topic {topic.name!r} is not tiered here: no broker has tiering.url"

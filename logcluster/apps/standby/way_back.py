@@ -20,6 +20,7 @@ async def first_links(client: Client, source: Source, source_id: str, options: F
 
     A name proves nothing, because the source may have deleted a topic and created it again. Its promotion has recorded
     the IDs. A topic without that proof is left to the comparison of last batches, and diverges if it lacks one.
+    If the source does not have it, it may never have been copied completely, so it is kept.
     """
     own = {name: one.topic_id for name, one in (await survey(client)).items() if one.standby_source == source_id}
     copied = await source.switched_from(client.cluster_id or "") if own else {}
@@ -36,4 +37,5 @@ async def first_links(client: Client, source: Source, source_id: str, options: F
             links[name] = Link("", own[name], _UNPROVED)
 
     await for_each([name for name in own if name not in links and options.selects(name)], look, count_max=CALLS_MAX)
-    return dict(sorted(links.items()))
+    unproved = {name: Link("", topic_id) for name, topic_id in own.items()}
+    return dict(sorted((unproved | links).items()))

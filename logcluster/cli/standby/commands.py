@@ -154,6 +154,9 @@ async def promote(
     force: Annotated[
         bool, typer.Option("--force", help="Do not contact the source, and give up what has not been copied.")
     ] = False,
+    allow_loss: Annotated[
+        bool, typer.Option("--allow-loss", help="Copy all records, but only warn of other state that would be lost.")
+    ] = False,
     address: SourceOption = None,
     source_profile: SourceProfileOption = None,
     source_config: SourceConfigOption = None,
@@ -184,7 +187,7 @@ async def promote(
                 except LogClusterError as error:
                     hint = "; ".join(filter(None, [error.hint, FORCE_HINT]))
                     raise StandbyRefused(f"the cluster was not promoted: {error.message}", hint=hint) from error
-        result = await standby.promote(client, source, timeout_ms=stall_ms(settings))
+        result = await standby.promote(client, source, timeout_ms=stall_ms(settings), allow_loss=allow_loss)
     warn(result.warnings)
     contents = ", ".join([count_text(len(result.topics), "topic"), *count_texts(result.counts)])
     loss = "not copied"

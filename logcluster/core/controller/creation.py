@@ -13,7 +13,7 @@ from logcluster.core.controller.requests import CreateTopics, Result
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.topics import Topics
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataDraft, MetadataImage
-from logcluster.core.metadata.standby_topics import has_standby_source
+from logcluster.core.metadata.standby_topics import handovers_of, has_standby_source
 from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
 from logcluster.model.steps import Steps
 
@@ -43,6 +43,7 @@ class PreparedTopics:
             and state.partition_count + self.created.partition_count <= PARTITIONS_PER_CLUSTER_MAX
             and image.feature_level == self.basis.feature_level
             and not self.created.image.topic_ids.keys() & image.topic_ids.keys()
+            and handovers_of(image) == handovers_of(self.basis)
             and has_standby_source(image, self.if_standby_source)
             == has_standby_source(self.basis, self.if_standby_source)
         )

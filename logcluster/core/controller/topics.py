@@ -39,7 +39,7 @@ from logcluster.core.metadata.records import (
     TopicRecord,
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, replica_hosts
-from logcluster.core.metadata.standby_topics import check_any_standby_source, check_standby_source
+from logcluster.core.metadata.standby_topics import check_any_standby_source, check_not_demoted, check_standby_source
 from logcluster.core.metadata.tiering_settings import check_compactable, check_tiering_settings
 from logcluster.core.metadata.topic_config import (
     CONFIG_KEYS,
@@ -143,6 +143,7 @@ class Topics:
         check_topic_name(topic.name)
         if topic.name in self._state.image.topic_ids:
             raise TopicAlreadyExists(f"topic {topic.name!r} already exists", topic=topic.name)
+        check_not_demoted(self._state.image, topic.name, topic.config)
         config = self._config_of_new(topic)
         if topic.assignments:
             if topic.partitions or topic.replication_factor:

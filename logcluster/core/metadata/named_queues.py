@@ -8,10 +8,10 @@ from typing import Final
 
 from logcluster.core.metadata.group_config import queue_policy
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.standby_topics import STALE, standby_source_of
+from logcluster.core.metadata.standby_topics import STALE, handovers_of, not_created_error, standby_source_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import FIFO_SUFFIX, PRIORITY_DEFAULT, TOPIC_PREFIX, mirrored
-from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, InvalidTopic, LogClusterError, TopicReadOnly
+from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, InvalidTopic, LogClusterError
 from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.queues import QueuePolicy
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
@@ -61,23 +61,24 @@ def amqp_standby_source(image: MetadataImage) -> str:
 
 
 def check_not_standby(image: MetadataImage, name: str) -> None:
-    """Refuse an application's new topic if all topics of its protocol are read-only copies.
+    """Refuse an application's new topic if it belongs in another cluster.
 
-    The application has missed a switchover, and what it wrote here would never reach the primary.
+    The application has missed a switchover, and what it wrote here would never reach the primary. Without a recorded
+    handover, that is assumed if all topics of its protocol are read-only copies.
     """
     if name in image.topic_ids:
         return
+    for cluster_id, handover in (handovers := handovers_of(image)).items():
+        if handover.selects(name):
+            raise not_created_error(name, cluster_id)
     protocol, source = _protocol_of(name), ""
     for topic in image.topics.values():
         if _protocol_of(topic.name) == protocol and not is_internal(topic.name) and topic.name != STANDBY_JOURNAL_TOPIC:
             source = standby_source_of(topic)
             if not source or source.endswith(STALE):
                 return
-    if source:
-        raise TopicReadOnly(
-            f"{name!r} was not created, because this is a standby of cluster {source}",
-            hint="connect to the primary; see docs/reference/standby.md if this cluster needs topics of its own",
-        )
+    if source and source not in handovers:
+        raise not_created_error(name, source)
 
 
 def _protocol_of(topic: str) -> str:

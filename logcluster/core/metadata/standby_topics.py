@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
+from logcluster.core.metadata.handovers import Handover, decode_handovers
 from logcluster.core.metadata.image import MetadataImage, TopicImage
-from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
+from logcluster.core.metadata.topic_config import HANDOVER_KEY, STANDBY_SOURCE_KEY
 from logcluster.model.errors import InvalidRequest, PreconditionFailed, TopicReadOnly
 from logcluster.model.ids import TopicId
+from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC, is_internal
+from logcluster.model.names import DEAD_LETTER_TOPICS
 
 PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
 STALE: Final = ".stale"
@@ -63,6 +67,32 @@ def check_any_standby_source(image: MetadataImage, expected: str) -> None:
     """Raise `PreconditionFailed` unless `has_standby_source`."""
     if not has_standby_source(image, expected):
         raise PreconditionFailed(f"no topic has the standby.source {expected!r}", hint=PROMOTED_HINT)
+
+
+def handovers_of(image: MetadataImage) -> dict[str, Handover]:
+    """Return the handovers in effect, by cluster ID. One ends when all its topics are reopened."""
+    journal = image.topic_by_name(STANDBY_JOURNAL_TOPIC)
+    handovers = decode_handovers("" if journal is None else journal.config.get(HANDOVER_KEY, ""))
+    return {cluster_id: one for cluster_id, one in handovers.items() if has_standby_source(image, cluster_id)}
+
+
+def not_created_error(name: str, cluster_id: str) -> TopicReadOnly:
+    """Return the error for a new topic or queue that belongs in another cluster."""
+    return TopicReadOnly(
+        f"{name!r} was not created, because this is a standby of cluster {cluster_id}",
+        hint="connect to the primary; see docs/reference/standby.md if this cluster needs topics of its own",
+    )
+
+
+def check_not_demoted(image: MetadataImage, name: str, config: Mapping[str, str]) -> None:
+    """Refuse anyone's new topic whose name was handed over, until the cluster follows the new primary."""
+    for cluster_id, handover in handovers_of(image).items():
+        if handover.is_following or not handover.selects(name) or is_internal(name) or config.get(STANDBY_SOURCE_KEY):
+            continue
+        # The queues that have stayed here still need somewhere to put their dead letters.
+        letter_topics = (group.get("queue.dead.letter.topic") for group in image.group_configs.values())
+        if not name.startswith(DEAD_LETTER_TOPICS) and name not in letter_topics:
+            raise not_created_error(name, cluster_id)
 
 
 def require_following(image: MetadataImage, standby_source: str) -> list[TopicImage]:

@@ -26,6 +26,7 @@ from logcluster.core.metadata.config_keys import (
     parse_value,
     ratio,
 )
+from logcluster.core.metadata.handovers import decode_handovers
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, replica_list
 from logcluster.model.errors import InvalidConfig, InvalidGroupId
 from logcluster.model.internal_topics import is_internal
@@ -58,6 +59,11 @@ def _standby_source(text: str) -> str:
     return text
 
 
+def _handovers(text: str) -> str:
+    decode_handovers(text)
+    return text
+
+
 def _queue_group(text: str) -> str:
     if text:
         try:
@@ -70,6 +76,7 @@ def _queue_group(text: str) -> str:
 QUEUE_GROUP_KEY: Final = "queue.group"
 TTL_START_KEY: Final = "queue.message.ttl.start.ms"
 STANDBY_SOURCE_KEY: Final = "standby.source"
+HANDOVER_KEY: Final = "standby.handover"
 REMOTE_STORAGE_KEY: Final = "remote.storage.enable"
 _AS_TOTAL_RETENTION: Final = -2
 
@@ -320,6 +327,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             "in milliseconds.",
         ),
         ConfigKey(
+            name=HANDOVER_KEY,
+            default="",
+            parse=Parser("string", "JSON", _handovers),
+            description="On `__standby_journal`, the topic names that this cluster has handed over to another, and "
+            "therefore refuses to create. Set and removed by `standby promote`.",
+            feature_level=4,
+        ),
+        ConfigKey(
             name=STANDBY_SOURCE_KEY,
             default="",
             parse=Parser("string", "at most 100 characters from `A-Z a-z 0-9 . _ -`", _standby_source),
@@ -375,6 +390,7 @@ class TopicConfig:
     retention_ms: int | None
     segment_bytes: int
     segment_ms: int
+    standby_handover: str
     standby_source: str
     unclean_leader_election_enable: bool
 

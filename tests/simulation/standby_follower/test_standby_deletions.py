@@ -127,7 +127,8 @@ def test_a_planned_promotion_outlasts_topics_that_come_and_go(monkeypatch):
             await freeze(self, topics, *arguments, **options)
 
         monkeypatch.setattr(ClusterSource, "freeze", churn_and_freeze)
-        assert (await west.promote(east)).is_planned
+        promotion = await west.promote(east)
+        assert promotion.is_planned and "may accept new topics" in str(promotion.warnings)
         assert await values_of(west.client, "jobs") == OLD
 
-    play(script)
+    play(script, feature_level_max=3)  # from level 4 on, a frozen source refuses them

@@ -109,7 +109,7 @@ def test_a_planned_switch_aborts_a_transaction_that_stays_open_and_freezes_a_new
         assert await west.committed("a") == []
         assert await east.overrides("new") == {"standby.source": "west"}
 
-    play(script)
+    play(script, feature_level_max=3)  # from level 4 on, a frozen source refuses the topic
 
 
 class Withholding:
