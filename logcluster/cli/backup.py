@@ -166,9 +166,21 @@ async def restore(
         typer.Option(
             metavar="TIME",
             help="Restore records up to this time, such as 2026-11-22T08:00 or -2h. Batches are not split: each "
-            "partition ends before its first batch that has a later record.",
+            "partition ends before its first batch that has a later record. Later dead letters of earlier "
+            "messages are kept, and queues that delete finished records are rewound.",
         ),
     ] = None,
+    rewind: Annotated[
+        bool,
+        typer.Option(
+            "--rewind",
+            help="With --until, move every group back to where it was in the newest backup before that time, or else "
+            "to the start of the log.",
+        ),
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the cluster and the files, and show what --until would leave out.")
+    ] = False,
     config: Annotated[
         list[str] | None,
         typer.Option("-c", "--config", metavar="KEY=VALUE", help="Setting for all restored topics. Repeatable."),
@@ -198,13 +210,20 @@ async def restore(
                 until_ms=until_ms,
                 config=overrides,
                 rights_only=rights_only,
+                rewind=rewind,
+                dry_run=dry_run,
                 endpoint=endpoint,
                 timeout_ms=stall_ms(settings),
                 on_progress=show,
             )
     warn(result.warnings)
     facts, contents = result.backup, _contents(len(result.topics), result.size_bytes, result.counts)
-    done(settings, asdict(result), f"restored backup {facts.backup_id} of {time_text(facts.time_ms)}: {contents}")
+    verb, contents = ("would restore", count_text(len(result.topics), "topic")) if dry_run else ("restored", contents)
+    done(
+        settings,
+        {**asdict(result), "dry_run": dry_run},
+        f"{verb} backup {facts.backup_id} of {time_text(facts.time_ms)}: {contents}",
+    )
 
 
 @command(app, "prune", example="logcluster backup prune /backups/prod --keep 14")

@@ -9,6 +9,7 @@ from typing import Final
 from logcluster.apps.backup.letter_routes import LetterRoutes
 from logcluster.apps.routing.entries import ends_of, key_of
 from logcluster.client.admin.cluster import Admin
+from logcluster.client.admin.routing import DefinitionListing
 from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition, UnsupportedVersion
 from logcluster.model.routing.entries import RESOURCE_PREFIXES, Definitions
@@ -52,7 +53,7 @@ async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions)
     return found
 
 
-async def _senders(admin: Admin, present: Definitions, topics: Set[str]) -> dict[str, str]:
+async def _senders(admin: Admin, present: DefinitionListing, topics: Set[str]) -> dict[str, str]:
     """A queue that is replaced is missing for a moment, and AMQP confirms and drops messages for a missing queue."""
     replaced = [queue for queue in present.queues if queue.topic in topics]
     found: dict[str, str] = {}

@@ -13,12 +13,21 @@ from typing import Final
 from logcluster.apps.backup.appending import PartitionAppender, Writer, restored_range
 from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.expiry import RestoredAges, listed
+from logcluster.apps.backup.late_records import LateRecords
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.letter_routes import check_letter_routes
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
 from logcluster.apps.backup.progress import Meter, OnProgress
-from logcluster.apps.backup.selection import choose_backup, has_records, older_backups_with_records, topic_names
+from logcluster.apps.backup.rewinding import Rewind
+from logcluster.apps.backup.selection import (
+    backup_before,
+    choose_backup,
+    has_records,
+    older_backups_with_records,
+    topic_names,
+)
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt, sections
+from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import as_plain_topic, read_definitions, restore_definitions
 from logcluster.apps.backup.stores import Location, open_store
@@ -27,6 +36,8 @@ from logcluster.apps.backup.upkeep import Verifier
 from logcluster.apps.routing.entries import with_topics
 from logcluster.client.admin.config_values import config_text
 from logcluster.client.client import Client
+from logcluster.core.coordinators.queues.queue_state import queue_of
+from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import Definitions
 from logcluster.runtime.window import Window, for_each
@@ -54,7 +65,7 @@ class RestoreResult:
     """Where the cluster differs from the backup, and what else an operator should know."""
 
 
-async def restore_backup(
+async def restore_backup(  # noqa: PLR0913
     client: Client,
     location: Location,
     *,
@@ -63,6 +74,8 @@ async def restore_backup(
     until_ms: int | None = None,
     config: Mapping[str, object] | None = None,
     rights_only: bool = False,
+    rewind: bool = False,
+    dry_run: bool = False,
     endpoint: str | None = None,
     timeout_ms: int = TIMEOUT_MS_DEFAULT,
     on_progress: OnProgress | None = None,
@@ -77,9 +90,13 @@ async def restore_backup(
         topics: Restore only these topics, with their dead letters, committed offsets and queue progress. Only they must
             be absent or empty. A mapping gives each a new name.
         until_ms: Restore each partition up to its first batch with a record after this time, in milliseconds since
-            1970.
+            1970. Later dead letters of earlier messages are kept, and queues that delete finished records are rewound.
         config: Topic settings that replace those in the backup, such as `{"retention.ms": -1}`.
         rights_only: Restore only users, ACLs and quotas, which are the last step of a whole restore.
+        rewind: With `until_ms`, move every group back to where it was in the newest backup before that time, or else
+            to the start of the log.
+        dry_run: Check the cluster and the files, and write nothing. The result has no size and no counts, and lacks
+            the warnings about expiry, retention and conflicting definitions.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
         timeout_ms: How long a partition may be unavailable before the restore fails, in milliseconds.
         on_progress: Called after each step.
@@ -96,10 +113,14 @@ async def restore_backup(
         names = dict(topics)
     if rights_only and (topics is not None or until_ms is not None or config):
         raise InvalidRequest("a restore of only the rights takes no topics, time or topic settings")
+    if rewind and until_ms is None:
+        raise InvalidRequest("groups are rewound only in a restore to a point in time", hint="add `--until TIME`")
     async with open_store(location, endpoint=endpoint) as store:
         archive = Archive(store)
         manifest = await choose_backup(archive, backup_id=backup_id, topics=selected, until_ms=until_ms)
-        restore = _Restore(client, archive, manifest, until_ms=until_ms, on_progress=on_progress)
+        restore = _Restore(
+            client, archive, manifest, until_ms=until_ms, rewind=rewind, dry_run=dry_run, on_progress=on_progress
+        )
         if rights_only:
             return await restore.run_rights()
         overrides = {key: config_text(value) for key, value in (config or {}).items()}
@@ -122,13 +143,19 @@ class _Restore:
         manifest: Manifest,
         *,
         until_ms: int | None,
+        rewind: bool,
+        dry_run: bool,
         on_progress: OnProgress | None,
     ) -> None:
         self._client = client
         self._archive = archive
         self._manifest = manifest
-        self._read_section = partial(archive.section, manifest)
+        self._read_section: sections.ReadSection = partial(archive.section, manifest)
         self._until_ms = until_ms
+        self._rewinds_all = rewind
+        self._is_dry_run = dry_run
+        self._late: dict[tuple[str, int], LateRecords] = {}
+        """Of the partitions that the time limit cuts."""
         self._on_progress = on_progress
         self._size_bytes = 0
         self._warnings: list[str] = []
@@ -139,7 +166,7 @@ class _Restore:
             raise BackupRefused(f"backup {facts.backup_id} has only some topics, and no users, ACLs or quotas")
         state = await StateRestore.open(self._client, self._read_section)
         await state.check()
-        counts = await state.import_rights()
+        counts = {} if self._is_dry_run else await state.import_rights()
         return RestoreResult(backup=facts, topics=(), size_bytes=0, counts=counts, warnings=tuple(state.warnings))
 
     async def run(
@@ -159,12 +186,8 @@ class _Restore:
             self._warnings.append("this is a backup of single topics, not of the whole cluster")
         if self._until_ms is not None and self._until_ms > facts.time_ms:
             self._warnings.append("the backup was taken before the requested time, so later records are missing")
-        elif self._until_ms is not None and (names is None or any(old == new for old, new in names.items())):
-            self._warnings.append(
-                "offsets, queue progress and schedules are those of the backup, so earlier messages that were "
-                "processed, delivered or dead-lettered after the requested time are not delivered again; "
-                "to get them, restore this backup without `--until`"
-            )
+        if (rewind := await self._rewind(names)) is not None:
+            self._read_section = rewind.section
         chosen = await self._targets(names)
         definitions = await self._definitions(chosen, is_whole_cluster=names is None)
         cloud_queues = await self._cloud_queues(chosen)
@@ -180,11 +203,31 @@ class _Restore:
         await state.check()
         if not any(map(targets.is_resumed, targets.topics)):
             await state.require_no_mqtt_state()
+        if rewind is not None or not targets.is_filled:  # an interrupted attempt has reported nothing
+            await self._verify(targets, state)
+            if rewind is not None:
+                self._warnings += await rewind.plan(targets.topics, self._late, names)
+            await self._warn_of_overflow(targets)
+        counts = {} if self._is_dry_run else await self._write(targets, state, definitions, cloud_queues, config)
+        return RestoreResult(
+            backup=facts,
+            topics=tuple(sorted(target.name for target in targets.topics)),
+            size_bytes=self._size_bytes,
+            counts=counts,
+            warnings=(*self._warnings, *targets.warnings, *state.warnings),
+        )
+
+    async def _write(
+        self,
+        targets: Targets,
+        state: StateRestore,
+        definitions: Definitions,
+        cloud_queues: Mapping[str, CloudQueueDefinition],
+        config: Mapping[str, str],
+    ) -> dict[str, int]:
         await targets.update_resumed()
         counts: dict[str, int] = {}
-        gains_ms: dict[str, int] = {}
         if not targets.is_filled:
-            await self._verify(targets, state)
             await targets.create()
             # A message for a closed queue is refused or waits, but one for a missing queue would be dropped.
             counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
@@ -193,22 +236,53 @@ class _Restore:
             ages = RestoredAges(self._client, config, self._warnings)
             await self._fill(targets, state, ages)
             gains_ms = await ages.apply()
+            for target in targets.topics:
+                target.has_ttl_start = target.name in gains_ms
             counts |= await state.import_state(gains_ms)
             if targets.topics:
                 counts |= await state.import_mqtt(targets.topics[-1].topic_id)
-        await targets.open(gains_ms)
+        await targets.open()
         try:
             counts |= await state.import_rights()
         except LogClusterError as error:
             message = f"the topics are restored, but the users, ACLs and quotas may not be: {error.message}"
             raise type(error)(message, hint=_RIGHTS_HINT) from error
-        return RestoreResult(
-            backup=facts,
-            topics=tuple(sorted(target.name for target in targets.topics)),
-            size_bytes=self._size_bytes,
-            counts=counts,
-            warnings=(*self._warnings, *targets.warnings, *state.warnings),
-        )
+        return counts
+
+    async def _rewind(self, names: Mapping[str, str] | None) -> Rewind | None:
+        if self._until_ms is None or self._until_ms >= self._manifest.facts.time_ms:
+            return None
+        baseline = await backup_before(self._archive, self._manifest, names, self._until_ms)
+        verifier = Verifier(self._archive, Meter("verify", 0, None))
+        if baseline is not None and (problems := await verifier.problems_of(baseline._replace(topics=()))):
+            self._warnings.append(f"backup {baseline.facts.backup_id} is damaged and was not used: {problems[0]}")
+            baseline = None
+        return Rewind(self._archive, self._manifest, baseline, self._until_ms, all_groups=self._rewinds_all)
+
+    async def _warn_of_overflow(self, targets: Targets) -> None:
+        """Messages that consumers held did not count against a length limit, but they are ready again now."""
+        by_id, overfull = {target.source.topic_id: target for target in targets.topics}, []
+        async for backlog in read_backlogs(self._read_section):
+            group, topic_id, index = queue_of(backlog.queue)
+            if (target := by_id.get(topic_id)) is None:
+                continue
+            config = targets.settings(target)
+            drops_head = (
+                config.get(QUEUE_GROUP_KEY) == group and config.get("queue.overflow", "drop-head") == "drop-head"
+            )
+            if drops_head and (limit := config.get("queue.length.max", "")).isdigit():
+                stored, late = target.source.partitions[index], self._late.get((target.name, index))
+                end_offset, ahead = (late or stored).end_offset, backlog.progress.taken_ahead
+                count = end_offset - stored.start_offset - backlog.finished_count(stored.start_offset, end_offset)
+                count += (late.letter_count if late else 0) - (ahead.record_count if ahead else 0)
+                if count > int(limit):
+                    overfull.append(f"{target.name}-{index} ({count - int(limit)})")
+        if overfull:
+            self._warnings.append(
+                "with the messages that are delivered again, these queues may exceed their length limit, and drop or "
+                f"dead-letter their oldest ones: {listed(sorted(overfull))}; to read them, restore a copy with "
+                "`--topic NAME=NEW_NAME -c queue.overflow=reject-publish`"
+            )
 
     def _mqtt_sections(self, targets: Targets, *, is_whole_cluster: bool) -> list[str]:
         found = [name for name in mqtt.TOPICS if name in self._manifest.sections]
@@ -218,7 +292,9 @@ class _Restore:
 
     def _id(self, names: Mapping[str, str] | None) -> str:
         """The same for every attempt that writes the same batches."""
-        options = json.dumps([names, self._until_ms], sort_keys=True).encode()
+        options = json.dumps(
+            [names, self._until_ms, *(["rewind"] if self._rewinds_all else [])], sort_keys=True
+        ).encode()
         return f"{self._manifest.facts.backup_id}.{hashlib.sha256(options).hexdigest()[:8]}"
 
     def _hint(self, names: Mapping[str, str] | None) -> str:
@@ -275,13 +351,21 @@ class _Restore:
         shortened: list[tuple[str, int]] = []
 
         async def survey(item: tuple[Target, int]) -> None:
-            surveyed = state.survey(item[0].source.name, item[1])
+            target, index = item
+            surveyed = state.survey(target.source.name, index)
             async with aclosing(self._batches(*item)) as batches:
                 async for data in batches:
                     surveyed.feed(data)
+                    if surveyed.end_offset is not None and self._until_ms is not None:
+                        late = LateRecords(
+                            self._until_ms, target.source.partitions[index].start_offset, surveyed.end_offset
+                        )
+                        late = self._late.setdefault((target.name, index), late)
+                        if not target.is_renamed:  # a copy is for reading, and takes over no messages
+                            late.count(data)
                     meter.add(len(data), len(data))
             if surveyed.loses_earlier_records:
-                shortened.append((item[0].name, item[1]))
+                shortened.append((target.name, index))
 
         if state.needs_survey:
             await for_each(_partitions(targets), survey, count_max=PARTITIONS_MAX)
@@ -341,6 +425,13 @@ class _Restore:
             markers = cut.close()
             await appender.extend_to(cut.end_offset)
             await appender.append(markers)
+            if (late := self._late.get((target.name, index))) is not None and late.letter_count:
+                # All progress is clamped to the end of the cut, so the letters behind it are unfinished.
+                async for file in self._archive.chunks(stored.data, late.end_offset):
+                    data = late.letters(await self._archive.read(file), appender.end_offset)
+                    self._size_bytes += len(data)
+                    ages.note(target, data)
+                    await appender.append(data)
             await appender.finish()
 
         async with Window(count_max=REQUESTS_MAX, size_bytes_max=REQUESTS_SIZE_BYTES_MAX) as requests:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from fnmatch import fnmatchcase
 
@@ -65,6 +65,20 @@ async def choose_backup(
             hint="`logcluster backup ls LOCATION -o json` lists the topics of each backup",
         )
     return await archive.manifest(chosen.backup_id)
+
+
+async def backup_before(
+    archive: Archive, chosen: Manifest, topics: Collection[str] | None, time_ms: int
+) -> Manifest | None:
+    """Return the newest readable backup up to a time that covers these topics, or the whole cluster."""
+    for backup_id in reversed(await archive.backup_ids()):
+        if backup_id < chosen.facts.backup_id:
+            with suppress(BackupDamaged, BackupRefused):
+                facts = (await archive.manifest(backup_id, with_contents=False)).facts
+                is_covering = facts.selected_topics is None or (topics is not None and set(topics) <= set(facts.topics))
+                if is_covering and facts.time_ms <= time_ms:
+                    return await archive.manifest(backup_id)
+    return None
 
 
 async def older_backups_with_records(archive: Archive, chosen: Manifest, topics: tuple[str, ...]) -> dict[str, str]:

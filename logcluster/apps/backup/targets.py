@@ -9,7 +9,7 @@ The `restore.id` setting of the topics is the only state of a restore, so it can
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -53,7 +53,7 @@ class Target:
         is_optional: it holds the dead letters of a selected topic, and is left out if the cluster has its own.
         existing: the topic that had the name when the restore began.
         restore_id: the `restore.id` of `existing`.
-        has_ttl_start: the time to live of `existing` has been restarted.
+        has_ttl_start: the restore has restarted its time to live.
     """
 
     source: StoredTopic
@@ -63,6 +63,10 @@ class Target:
     restore_id: str = ""
     topic_id: bytes = b""
     has_ttl_start: bool = False
+
+    @property
+    def is_renamed(self) -> bool:
+        return self.name != self.source.name
 
     @property
     def is_named_queue(self) -> bool:
@@ -137,6 +141,10 @@ class Targets:
             self.warnings += [
                 f"{key} does not apply to AMQP and SQS queues" for key in _DEFINED_KEYS if key in self._config
             ]
+
+    def settings(self, target: Target) -> dict[str, str]:
+        """The settings of a topic in the backup, with those that replace them."""
+        return {**target.source.config, **self._overrides(target)}
 
     def _overrides(self, target: Target) -> dict[str, str]:
         return {key: text for key, text in self._config.items() if not (target.is_named_queue and key in _DEFINED_KEYS)}
@@ -264,12 +272,11 @@ class Targets:
             count_max=CALLS_MAX,
         )
 
-    async def open(self, restarted: Collection[str] = ()) -> None:
-        """Let clients use the topics. A time to live that the restore has `restarted` counts from now."""
+    async def open(self) -> None:
+        """Let clients use the topics. A time to live that the restore has restarted counts from now."""
 
         async def open_topic(target: Target) -> None:
-            is_restarted = target.has_ttl_start if self.is_filled else target.name in restarted
-            if is_restarted and TTL_START_KEY not in self._config:
+            if target.has_ttl_start and TTL_START_KEY not in self._config:
                 await self._admin.alter_topic(target.name, {TTL_START_KEY: self._context.cluster_time_ms()})
             await self._admin.alter_topic(target.name, unset=[SETTING])
 

@@ -233,6 +233,8 @@ def names(kind):
 
 
 def test_a_restore_brings_back_waiting_messages_only(backup, cluster):
+    assert facts("backup restore --dry-run --rewind --until @1700000000", backup)["dry_run"]
+    assert names("queue") == []
     assert facts("backup restore", backup)["warnings"] == []
     assert (names("exchange"), names("queue")) == (["orders", "unused"], ["jobs", "other"])
     check_jobs(cluster)

@@ -288,7 +288,7 @@ def test_a_restore_that_is_resumed_later_expires_nothing(stores, monkeypatch, st
 
     async def target(world, client):
         config = {"queue.message.ttl.ms": 1} if step == "filling" else {}
-        with monkeypatch.context() as patch, pytest.raises(RequestTimedOut):  # noqa: PT012
+        with monkeypatch.context() as patch, pytest.raises(RequestTimedOut):
             patch.setattr(Targets, "open", interrupted)
             await restore_backup(client, stores[0], config=config)
         await world.sleep_ms(2 * TTL_MS)

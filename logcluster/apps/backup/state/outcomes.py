@@ -108,6 +108,7 @@ class PartitionSurvey:
     Attributes:
         compacted_commits: producers with records before the limit whose commit marker compaction has removed.
         first_offsets: where each transaction that ends after the limit starts, according to its marker.
+        end_offset: where the first batch beyond the limit starts, once it has been fed.
         loses_earlier_records: the batches that are cut off include a record that is not later than the limit.
     """
 
@@ -117,21 +118,21 @@ class PartitionSurvey:
         self.loses_earlier_records = False
         self._outcomes = outcomes
         self._states = TransactionStates()
-        self._end_offset: int | None = None
+        self.end_offset: int | None = None
         self._unresolved: set[int] = set()
 
     def feed(self, data: bytes) -> None:
         """Take the next whole batches."""
         states = self._states
         for position, header in iterate_headers(data):
-            if self._end_offset is None and self._outcomes.is_too_late(header):
-                self._end_offset, self._unresolved = header.base_offset, set(states.open)
-            if self._end_offset is not None and self._outcomes.starts_in_time(header):
+            if self.end_offset is None and self._outcomes.is_too_late(header):
+                self.end_offset, self._unresolved = header.base_offset, set(states.open)
+            if self.end_offset is not None and self._outcomes.starts_in_time(header):
                 self.loses_earlier_records = True
             if header.attributes & TRANSACTIONAL_FLAG:
                 marker = _track(states, data, position, header)
-                if marker is not None and self._end_offset is not None:
-                    self._on_late_marker(marker, self._end_offset)
+                if marker is not None and self.end_offset is not None:
+                    self._on_late_marker(marker, self.end_offset)
 
     def _on_late_marker(self, marker: ControlRecord, end_offset: int) -> None:
         if marker.control_type is ControlType.COMMIT:
