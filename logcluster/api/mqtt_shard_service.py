@@ -61,3 +61,7 @@ class MqttShardServicer(mqtt_pb2_grpc.MqttShardServiceServicer):
     ) -> pb.FindShareMembersResponse:
         """Say which shared subscriptions have members here. Cancellation: atomic."""
         return await (await self._host.shard(request.shard)).shares.find_members(request)
+
+    async def ReleaseMqttLog(self, request: pb.ReleaseMqttLogRequest, context: Any) -> pb.ReleaseMqttLogResponse:  # noqa: N802
+        """Say which records a shard no longer needs. Cancellation: atomic."""
+        return await self._host.release_log(request)

@@ -161,6 +161,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ReadMqttLog": Operation.ACT_AS_NODE,
         "FindRetained": Operation.ACT_AS_NODE,
         "FindShareMembers": Operation.ACT_AS_NODE,
+        "ReleaseMqttLog": Operation.ACT_AS_NODE,
     },
     "logcluster.internal.v1.ScrubService": {
         "VerifyReplica": Operation.ACT_AS_NODE,

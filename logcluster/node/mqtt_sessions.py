@@ -14,6 +14,7 @@ from logcluster.broker.mqtt.links import Links
 from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.broker.mqtt.log_topics import LogTopics
 from logcluster.broker.mqtt.publishing import FencedPublisher
+from logcluster.broker.mqtt.retention import LogRetention
 from logcluster.broker.peers import Peers
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.broker.requests.mqtt import MqttRequests
@@ -68,6 +69,7 @@ class MqttSessions(Component):
         feed = Feed(environment, topics, reads, Unpacker(disk=context.disk, turns=context.turns), self._scope)
         topics.wait_for_readers = feed.catch_up
         access = LogAccess(environment=environment, topics=topics, reads=reads, feed=feed)
+        context.replicas.keep_unread(LogRetention(access, self._scope, context.replicas.check_retention).limit)
         self.host = MqttHost(access, self.runtimes[MQTT_SESSIONS_TOPIC], self.runtimes[MQTT_RETAINED_TOPIC])
         for runtime in self.runtimes.values():
             runtime.listen(self.host)

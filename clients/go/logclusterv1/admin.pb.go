@@ -503,8 +503,10 @@ type DeleteTopicsRequest struct {
 	TopicIds map[string][]byte `protobuf:"bytes,3,rep,name=topic_ids,json=topicIds,proto3" json:"topic_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// If set, a topic with another `standby.source` is not deleted, and gets PreconditionFailed.
 	IfStandbySource *string `protobuf:"bytes,4,opt,name=if_standby_source,json=ifStandbySource,proto3,oneof" json:"if_standby_source,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// If set, a topic with a partition in a later leader epoch is not deleted, and gets PreconditionFailed.
+	LeaderEpochMax *int32 `protobuf:"varint,5,opt,name=leader_epoch_max,json=leaderEpochMax,proto3,oneof" json:"leader_epoch_max,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DeleteTopicsRequest) Reset() {
@@ -563,6 +565,13 @@ func (x *DeleteTopicsRequest) GetIfStandbySource() string {
 		return *x.IfStandbySource
 	}
 	return ""
+}
+
+func (x *DeleteTopicsRequest) GetLeaderEpochMax() int32 {
+	if x != nil && x.LeaderEpochMax != nil {
+		return *x.LeaderEpochMax
+	}
+	return 0
 }
 
 type DeleteTopicsResponse struct {
@@ -3665,16 +3674,18 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"partitions\x18\x03 \x01(\x05R\n" +
 	"partitions\x12-\n" +
 	"\x12replication_factor\x18\x04 \x01(\x05R\x11replicationFactor\x120\n" +
-	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xa3\x02\n" +
+	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xe7\x02\n" +
 	"\x13DeleteTopicsRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12#\n" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12M\n" +
 	"\ttopic_ids\x18\x03 \x03(\v20.logcluster.v1.DeleteTopicsRequest.TopicIdsEntryR\btopicIds\x12/\n" +
-	"\x11if_standby_source\x18\x04 \x01(\tH\x00R\x0fifStandbySource\x88\x01\x01\x1a;\n" +
+	"\x11if_standby_source\x18\x04 \x01(\tH\x00R\x0fifStandbySource\x88\x01\x01\x12-\n" +
+	"\x10leader_epoch_max\x18\x05 \x01(\x05H\x01R\x0eleaderEpochMax\x88\x01\x01\x1a;\n" +
 	"\rTopicIdsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x14\n" +
-	"\x12_if_standby_source\"J\n" +
+	"\x12_if_standby_sourceB\x13\n" +
+	"\x11_leader_epoch_max\"J\n" +
 	"\x14DeleteTopicsResponse\x122\n" +
 	"\x06topics\x18\x01 \x03(\v2\x1a.logcluster.v1.TopicResultR\x06topics\"\xe4\x01\n" +
 	"\x17CreatePartitionsRequest\x12\x14\n" +

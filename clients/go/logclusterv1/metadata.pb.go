@@ -1108,7 +1108,9 @@ type GetNodeStatusResponse struct {
 	// be stopped.
 	StopAnnounced bool `protobuf:"varint,17,opt,name=stop_announced,json=stopAnnounced,proto3" json:"stop_announced,omitempty"`
 	// Problems that need an operator's attention, but do not affect `ready`.
-	Warnings      []*NodeWarning `protobuf:"bytes,18,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []*NodeWarning `protobuf:"bytes,18,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Conditions that end by themselves, and do not make the cluster unhealthy.
+	Notices       []*NodeWarning `protobuf:"bytes,19,rep,name=notices,proto3" json:"notices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1265,6 +1267,13 @@ func (x *GetNodeStatusResponse) GetStopAnnounced() bool {
 func (x *GetNodeStatusResponse) GetWarnings() []*NodeWarning {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *GetNodeStatusResponse) GetNotices() []*NodeWarning {
+	if x != nil {
+		return x.Notices
 	}
 	return nil
 }
@@ -1432,7 +1441,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\x0flast_contact_ms\x18\x06 \x01(\x03H\x00R\rlastContactMs\x88\x01\x01\x12\x1b\n" +
 	"\tdisk_lost\x18\a \x01(\bR\bdiskLostB\x12\n" +
 	"\x10_last_contact_ms\"\x16\n" +
-	"\x14GetNodeStatusRequest\"\xb0\x05\n" +
+	"\x14GetNodeStatusRequest\"\xe6\x05\n" +
 	"\x15GetNodeStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x05R\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -1453,7 +1462,8 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\vinterpreter\x18\x0f \x01(\tR\vinterpreter\x125\n" +
 	"\x14disk_available_bytes\x18\x10 \x01(\x03H\x01R\x12diskAvailableBytes\x88\x01\x01\x12%\n" +
 	"\x0estop_announced\x18\x11 \x01(\bR\rstopAnnounced\x126\n" +
-	"\bwarnings\x18\x12 \x03(\v2\x1a.logcluster.v1.NodeWarningR\bwarningsB\x10\n" +
+	"\bwarnings\x18\x12 \x03(\v2\x1a.logcluster.v1.NodeWarningR\bwarnings\x124\n" +
+	"\anotices\x18\x13 \x03(\v2\x1a.logcluster.v1.NodeWarningR\anoticesB\x10\n" +
 	"\x0e_controller_idB\x17\n" +
 	"\x15_disk_available_bytes\"Q\n" +
 	"\vNodeWarning\x12\x14\n" +
@@ -1516,17 +1526,18 @@ var file_logcluster_v1_metadata_proto_depIdxs = []int32{
 	11, // 9: logcluster.v1.DescribeQuorumResponse.voters:type_name -> logcluster.v1.QuorumVoter
 	11, // 10: logcluster.v1.DescribeQuorumResponse.joining:type_name -> logcluster.v1.QuorumVoter
 	14, // 11: logcluster.v1.GetNodeStatusResponse.warnings:type_name -> logcluster.v1.NodeWarning
-	1,  // 12: logcluster.v1.MetadataService.GetMetadata:input_type -> logcluster.v1.GetMetadataRequest
-	9,  // 13: logcluster.v1.MetadataService.DescribeQuorum:input_type -> logcluster.v1.DescribeQuorumRequest
-	12, // 14: logcluster.v1.MetadataService.GetNodeStatus:input_type -> logcluster.v1.GetNodeStatusRequest
-	3,  // 15: logcluster.v1.MetadataService.GetMetadata:output_type -> logcluster.v1.GetMetadataResponse
-	10, // 16: logcluster.v1.MetadataService.DescribeQuorum:output_type -> logcluster.v1.DescribeQuorumResponse
-	13, // 17: logcluster.v1.MetadataService.GetNodeStatus:output_type -> logcluster.v1.GetNodeStatusResponse
-	15, // [15:18] is the sub-list for method output_type
-	12, // [12:15] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	14, // 12: logcluster.v1.GetNodeStatusResponse.notices:type_name -> logcluster.v1.NodeWarning
+	1,  // 13: logcluster.v1.MetadataService.GetMetadata:input_type -> logcluster.v1.GetMetadataRequest
+	9,  // 14: logcluster.v1.MetadataService.DescribeQuorum:input_type -> logcluster.v1.DescribeQuorumRequest
+	12, // 15: logcluster.v1.MetadataService.GetNodeStatus:input_type -> logcluster.v1.GetNodeStatusRequest
+	3,  // 16: logcluster.v1.MetadataService.GetMetadata:output_type -> logcluster.v1.GetMetadataResponse
+	10, // 17: logcluster.v1.MetadataService.DescribeQuorum:output_type -> logcluster.v1.DescribeQuorumResponse
+	13, // 18: logcluster.v1.MetadataService.GetNodeStatus:output_type -> logcluster.v1.GetNodeStatusResponse
+	16, // [16:19] is the sub-list for method output_type
+	13, // [13:16] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_metadata_proto_init() }

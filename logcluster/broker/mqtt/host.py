@@ -13,6 +13,7 @@ from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.listeners import Listeners
+from logcluster.broker.mqtt.log_reads import positions_of
 from logcluster.broker.mqtt.restoring import ShardRestore, accepts_imports
 from logcluster.broker.mqtt.retained import RetainedClient, RetainedShard
 from logcluster.broker.mqtt.shard import SessionShard
@@ -141,11 +142,27 @@ class MqttHost(Listener):
 
     async def find_retained(self, request: pb.FindRetainedRequest) -> pb.FindRetainedResponse:
         """Serve `FindRetained`. Raises as `shard`."""
+        return await (await self._retained_shard()).find(request)
+
+    async def _retained_shard(self) -> RetainedShard:
         name = TopicPartition(MQTT_RETAINED_TOPIC, 0)
         await self._changed.until(lambda: self.keeper or not self._is_led(name), LOAD_WAIT_MS)
         if self.keeper is None:
             raise self._unavailable(name)
-        return await self.keeper.find(request)
+        return self.keeper
+
+    async def release_log(self, request: pb.ReleaseMqttLogRequest) -> pb.ReleaseMqttLogResponse:
+        """Serve `ReleaseMqttLog`. Raises as `shard` and `committed`."""
+        shard: RetainedShard | SessionShard
+        if request.topic == MQTT_RETAINED_TOPIC:
+            shard = await self._retained_shard()
+        else:
+            shard = (await self.shard(request.shard)).shard
+        following = shard.following
+        cursors = positions_of(following.cursors.offsets) if following.is_on else []
+        following.save()  # the next leader continues from the stored cursors, and a deposed one cannot commit
+        await self.committed(shard.writer)
+        return pb.ReleaseMqttLogResponse(cursors=cursors)
 
     async def committed(self, writer: ShardWriter, change: Callable[[Effect], None] | None = None) -> None:
         """Wait until a shard's changes so far are committed, or until `change` runs the effect that it is given.

@@ -263,6 +263,16 @@ class ReplicaManager:
         self._upkeep.release = release
         return self._apply_retention_to
 
+    def keep_unread(self, limit: Callable[[TopicIdPartition, int], int]) -> None:
+        """Let a reader within the cluster lower the offset below which any automatic deletion removes records."""
+        self._upkeep.read_offset = limit
+
+    def check_retention(self, key: TopicIdPartition) -> None:
+        """Apply retention to a partition now, if it is still hosted."""
+        partition = self.hosted.by_id.get(key)
+        if partition is not None and partition.log.failure is None:
+            self._apply_retention_to(partition)
+
     def _apply_retention_to(self, partition: Partition) -> None:
         self._upkeep.apply_retention_to(partition, wall_ms=self.clock.now_ms())
         if (leadership := partition.leadership) is not None and leadership.tier is not None:

@@ -71,6 +71,7 @@ class ReplicaUpkeep:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
             which it may do so now. It is not consulted while disk space is low.
         may_delete: see `ReplicaManager.delete_only_while`.
+        read_offset: see `ReplicaManager.keep_unread`.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class ReplicaUpkeep:
     ) -> None:
         self.release: Callable[[Partition, int], int] | None = None
         self.may_delete: Callable[[], bool] = lambda: True
+        self.read_offset: Callable[[TopicIdPartition, int], int] = lambda _, offset: offset
         self.holds = DeletionHolds()
         self._hosted = hosted
         self.settings = settings
@@ -320,8 +322,9 @@ class ReplicaUpkeep:
         """Every automatic deletion of a log's oldest records asks here how far it may go (P11)."""
         if not self.may_delete():
             return 0
-        if not self.holds or self._must_make_room(log, offset):
+        if self._must_make_room(log, offset):
             return offset
+        offset = self.read_offset(log.topic_id_partition, offset)
         return self.holds.limit(log.topic_id_partition, offset, self._clock.monotonic_ms())
 
     def _must_make_room(self, log: PartitionLog, offset: int) -> bool:

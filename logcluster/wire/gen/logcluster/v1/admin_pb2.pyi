@@ -281,9 +281,12 @@ class DeleteTopicsRequest(_message.Message):
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     TOPIC_IDS_FIELD_NUMBER: _builtins.int
     IF_STANDBY_SOURCE_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_MAX_FIELD_NUMBER: _builtins.int
     validate_only: _builtins.bool
     if_standby_source: _builtins.str
     """If set, a topic with another `standby.source` is not deleted, and gets PreconditionFailed."""
+    leader_epoch_max: _builtins.int
+    """If set, a topic with a partition in a later leader epoch is not deleted, and gets PreconditionFailed."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -297,14 +300,20 @@ class DeleteTopicsRequest(_message.Message):
         validate_only: _builtins.bool = ...,
         topic_ids: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
         if_standby_source: _builtins.str | None = ...,
+        leader_epoch_max: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source", "if_standby_source", b"if_standby_source"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source", "_leader_epoch_max", b"_leader_epoch_max", "if_standby_source", b"if_standby_source", "leader_epoch_max", b"leader_epoch_max"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source", "if_standby_source", b"if_standby_source", "names", b"names", "topic_ids", b"topic_ids", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source", "_leader_epoch_max", b"_leader_epoch_max", "if_standby_source", b"if_standby_source", "leader_epoch_max", b"leader_epoch_max", "names", b"names", "topic_ids", b"topic_ids", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__if_standby_source: _TypeAlias = _typing.Literal["if_standby_source"]  # noqa: Y015
     _WhichOneofArgType__if_standby_source: _TypeAlias = _typing.Literal["_if_standby_source", b"_if_standby_source"]  # noqa: Y015
+    _WhichOneofReturnType__leader_epoch_max: _TypeAlias = _typing.Literal["leader_epoch_max"]  # noqa: Y015
+    _WhichOneofArgType__leader_epoch_max: _TypeAlias = _typing.Literal["_leader_epoch_max", b"_leader_epoch_max"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__if_standby_source) -> _WhichOneofReturnType__if_standby_source | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__leader_epoch_max) -> _WhichOneofReturnType__leader_epoch_max | None: ...
 
 Global___DeleteTopicsRequest: _TypeAlias = DeleteTopicsRequest  # noqa: Y015
 

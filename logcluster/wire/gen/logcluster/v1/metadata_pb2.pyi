@@ -543,6 +543,7 @@ class GetNodeStatusResponse(_message.Message):
     DISK_AVAILABLE_BYTES_FIELD_NUMBER: _builtins.int
     STOP_ANNOUNCED_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    NOTICES_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     state: _builtins.str
@@ -572,6 +573,10 @@ class GetNodeStatusResponse(_message.Message):
     def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeWarning]:
         """Problems that need an operator's attention, but do not affect `ready`."""
 
+    @_builtins.property
+    def notices(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeWarning]:
+        """Conditions that end by themselves, and do not make the cluster unhealthy."""
+
     def __init__(
         self,
         *,
@@ -593,10 +598,11 @@ class GetNodeStatusResponse(_message.Message):
         disk_available_bytes: _builtins.int | None = ...,
         stop_announced: _builtins.bool = ...,
         warnings: _abc.Iterable[Global___NodeWarning] | None = ...,
+        notices: _abc.Iterable[Global___NodeWarning] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "controller_id", b"controller_id", "disk_available_bytes", b"disk_available_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "stop_announced", b"stop_announced", "uptime_ms", b"uptime_ms", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "_disk_available_bytes", b"_disk_available_bytes", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "cpu_time_ms", b"cpu_time_ms", "disk_available_bytes", b"disk_available_bytes", "interpreter", b"interpreter", "leader_count", b"leader_count", "metadata_offset", b"metadata_offset", "node_id", b"node_id", "notices", b"notices", "partition_count", b"partition_count", "pid", b"pid", "ready", b"ready", "reasons", b"reasons", "resident_size_bytes", b"resident_size_bytes", "state", b"state", "stop_announced", b"stop_announced", "uptime_ms", b"uptime_ms", "version", b"version", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015

@@ -334,3 +334,48 @@ class FindShareMembersResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FindShareMembersResponse: _TypeAlias = FindShareMembersResponse  # noqa: Y015
+
+@_typing.final
+class ReleaseMqttLogRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    SHARD_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    """The internal topic of the shard."""
+    shard: _builtins.int
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        shard: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReleaseMqttLogRequest: _TypeAlias = ReleaseMqttLogRequest  # noqa: Y015
+
+@_typing.final
+class ReleaseMqttLogResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CURSORS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def cursors(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttLogPosition]:
+        """The shard needs no record below these offsets, and none of other partitions. A negative offset releases nothing."""
+
+    def __init__(
+        self,
+        *,
+        cursors: _abc.Iterable[Global___MqttLogPosition] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursors", b"cursors"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReleaseMqttLogResponse: _TypeAlias = ReleaseMqttLogResponse  # noqa: Y015

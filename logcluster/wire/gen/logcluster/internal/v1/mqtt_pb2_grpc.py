@@ -37,6 +37,11 @@ class MqttShardServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.FindShareMembersRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.FindShareMembersResponse.FromString,
                 _registered_method=True)
+        self.ReleaseMqttLog = channel.unary_unary(
+                '/logcluster.internal.v1.MqttShardService/ReleaseMqttLog',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.ReleaseMqttLogRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.ReleaseMqttLogResponse.FromString,
+                _registered_method=True)
 
 
 class MqttShardServiceServicer:
@@ -71,6 +76,13 @@ class MqttShardServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReleaseMqttLog(self, request, context):
+        """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MqttShardServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -93,6 +105,11 @@ def add_MqttShardServiceServicer_to_server(servicer, server):
                     servicer.FindShareMembers,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.FindShareMembersRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.FindShareMembersResponse.SerializeToString,
+            ),
+            'ReleaseMqttLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReleaseMqttLog,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.ReleaseMqttLogRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_mqtt__pb2.ReleaseMqttLogResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -204,6 +221,33 @@ class MqttShardService:
             '/logcluster.internal.v1.MqttShardService/FindShareMembers',
             logcluster_dot_internal_dot_v1_dot_mqtt__pb2.FindShareMembersRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_mqtt__pb2.FindShareMembersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReleaseMqttLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.MqttShardService/ReleaseMqttLog',
+            logcluster_dot_internal_dot_v1_dot_mqtt__pb2.ReleaseMqttLogRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_mqtt__pb2.ReleaseMqttLogResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -39,6 +39,8 @@ class MqttShardServiceStub:
     """Fails with NotCoordinator unless this broker keeps the retained messages."""
     FindShareMembers: _grpc.UnaryUnaryMultiCallable[_mqtt_pb2.FindShareMembersRequest, _mqtt_pb2.FindShareMembersResponse]
     """Says which shared subscriptions have a member in a shard. A deposed leader cannot answer."""
+    ReleaseMqttLog: _grpc.UnaryUnaryMultiCallable[_mqtt_pb2.ReleaseMqttLogRequest, _mqtt_pb2.ReleaseMqttLogResponse]
+    """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4."""
 
 @_typing.type_check_only
 class MqttShardServiceAsyncStub(MqttShardServiceStub):
@@ -53,6 +55,8 @@ class MqttShardServiceAsyncStub(MqttShardServiceStub):
     """Fails with NotCoordinator unless this broker keeps the retained messages."""
     FindShareMembers: _aio.UnaryUnaryMultiCallable[_mqtt_pb2.FindShareMembersRequest, _mqtt_pb2.FindShareMembersResponse]  # type: ignore[assignment]
     """Says which shared subscriptions have a member in a shard. A deposed leader cannot answer."""
+    ReleaseMqttLog: _aio.UnaryUnaryMultiCallable[_mqtt_pb2.ReleaseMqttLogRequest, _mqtt_pb2.ReleaseMqttLogResponse]  # type: ignore[assignment]
+    """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4."""
 
 class MqttShardServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, for the MQTT shards and the partitions that it leads."""
@@ -88,5 +92,13 @@ class MqttShardServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_mqtt_pb2.FindShareMembersResponse, _abc.Awaitable[_mqtt_pb2.FindShareMembersResponse]]:
         """Says which shared subscriptions have a member in a shard. A deposed leader cannot answer."""
+
+    @_abc_1.abstractmethod
+    def ReleaseMqttLog(
+        self,
+        request: _mqtt_pb2.ReleaseMqttLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_mqtt_pb2.ReleaseMqttLogResponse, _abc.Awaitable[_mqtt_pb2.ReleaseMqttLogResponse]]:
+        """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4."""
 
 def add_MqttShardServiceServicer_to_server(servicer: MqttShardServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
