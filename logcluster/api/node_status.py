@@ -20,6 +20,8 @@ class NodeWarning(NamedTuple):
     check: str
     message: str
     hint: str
+    is_notice: bool = False
+    """It ends by itself, so it does not make the cluster unhealthy."""
 
 
 class NodeFacts(NamedTuple):
@@ -83,7 +85,8 @@ class NodeStatus:
             cpu_time_ms=stats.cpu_time_ms,
             interpreter=str(running_interpreter()),
             stop_announced=self._is_stop_announced(),
-            warnings=[pb.NodeWarning(check=one.check, message=one.message, hint=one.hint) for one in facts.warnings],
+            warnings=[_to_proto(one) for one in facts.warnings if not one.is_notice],
+            notices=[_to_proto(one) for one in facts.warnings if one.is_notice],
         )
 
     def readiness(self) -> dict[str, object]:
@@ -97,3 +100,7 @@ class NodeStatus:
             "reasons": list(facts.reasons),
             "controller_id": facts.controller_id,
         }
+
+
+def _to_proto(warning: NodeWarning) -> pb.NodeWarning:
+    return pb.NodeWarning(check=warning.check, message=warning.message, hint=warning.hint)

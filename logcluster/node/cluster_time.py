@@ -106,6 +106,21 @@ class ClusterTimeKeeper(Component):
         metrics.add(lambda sink: sink.put("logcluster_clock_skew_seconds", self._clock.skew_ms / 1000))
 
     def warnings(self) -> list[NodeWarning]:
+        return [*self._skew_warnings(), *self._expiry_notices()]
+
+    def _expiry_notices(self) -> list[NodeWarning]:
+        if not self._has_compared.is_set():  # a dedicated controller expires nothing
+            return []
+        if self._clock.time.gap:
+            reason = "no other machine has confirmed its clock since it started"
+        elif self._clock.time.is_in_doubt:
+            reason = "a clock is ahead of the cluster time, and no majority decides which is right"
+        else:
+            return []
+        hint = "check the clocks of all machines, and start the nodes that are down; a single machine only needs time"
+        return [NodeWarning("expiry", f"expiry and retention are postponed, because {reason}", hint, is_notice=True)]
+
+    def _skew_warnings(self) -> list[NodeWarning]:
         skew_ms = self._clock.skew_ms
         if abs(skew_ms) <= WARNING_SKEW_MS:
             return []

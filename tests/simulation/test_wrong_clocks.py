@@ -173,3 +173,21 @@ def test_one_wrong_clock_does_not_stamp_while_the_third_machine_is_down(restarts
         assert all(abs(stamp_error_ms(stage, node)) < 10 for node in (0, 1))
 
     play(script)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_postponed_expiry_is_reported_while_it_lasts(restarts):
+    async def script(stage):
+        def notices():
+            return [one.check for one in stage.machine(0).node.component_warnings() if one.is_notice]
+
+        assert not notices()
+        await stage.sleep(100)
+        stage.machine(0).clock.skew_ms = HOUR_MS
+        if restarts:
+            await restart_all(stage, [0], {})
+        await stage.wait_until(lambda: notices() == ["expiry"], "expiry is postponed")
+        await stage.sleep(7_000)
+        assert not notices()
+
+    play(script, brokers=1, settings={"node.clock_jump_grace_ms": 5_000})

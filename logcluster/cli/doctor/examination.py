@@ -257,9 +257,17 @@ class Examination:
 
     async def _warnings_of(self, broker: BrokerFacts) -> list[Check]:
         """Report the problems that a broker knows of. Other checks report a broker that does not respond."""
-        found, problem = await self._try(self._network.warnings(broker.grpc_endpoint))
-        self._are_warnings_denied |= is_about_rights(problem)
-        return [failed(one.check, f"broker {broker.broker_id}", one.message, one.hint) for one in found or ()]
+        return await self._reported_by(f"broker {broker.broker_id}", broker.grpc_endpoint, "grpc")
+
+    async def _reported_by(self, subject: str, endpoint: Endpoint, carrier: Carrier) -> list[Check]:
+        status, problem = await self._try(self._network.status(endpoint, carrier))
+        if status is None:
+            self._are_warnings_denied |= is_about_rights(problem)
+            return []
+        return [
+            *(failed(one.check, subject, one.message, one.hint) for one in status.warnings),
+            *(warned(one.check, subject, one.message, one.hint) for one in status.notices),
+        ]
 
     async def _tiering(self, endpoint: Endpoint, topics: Sequence[TopicFacts]) -> list[Check]:
         """Ask the partitions' leaders, for a caller who may not see the brokers' warnings."""
@@ -289,12 +297,15 @@ class Examination:
             await self._clock.sleep_ms(RECHECK_MS)
             now, _ = await self._first(asked, self._network.quorum)
         unreachable = {}
+        reported: list[Check] = []
         # Voters have only internal addresses, which are not meant to be reachable from outside.
         for voter in () if any(broker.is_external for broker in brokers) else first.voters:
             _, problem = await self._try(self._network.identity(Endpoint(voter.host, voter.port), "lane"))
             if problem:
                 unreachable[voter.node_id] = problem
-        return [*quorum(first, now or first, unreachable), voters_apart(now or first, brokers)]
+            elif all(broker.broker_id != voter.node_id for broker in brokers):
+                reported += await self._reported_by(f"node {voter.node_id}", Endpoint(voter.host, voter.port), "lane")
+        return [*quorum(first, now or first, unreachable), voters_apart(now or first, brokers), *reported]
 
     async def _partitions(self, asked: Sequence[Endpoint], topics: Sequence[TopicFacts]) -> list[Check]:
         min_in_sync: dict[str, int] = {}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, TlsHandshakeFailed
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from logcluster.client.metadata_cache import Answer, BrokerFacts
     from logcluster.model.ids import Endpoint
     from logcluster.model.tls import Tls
-    from logcluster.wire.gen.logcluster.v1.metadata_pb2 import GetNodeStatusResponse, NodeWarning
+    from logcluster.wire.gen.logcluster.v1.metadata_pb2 import GetNodeStatusResponse
 
 Result = TypeVar("Result")
 Carrier = Literal["lane", "grpc"]
@@ -47,8 +47,8 @@ class Network(Protocol):
         """Node id and cluster id of the process at an address."""
         ...
 
-    async def warnings(self, endpoint: Endpoint) -> Sequence[NodeWarning]:
-        """Fetch the problems that a node reports although it is ready, over gRPC."""
+    async def status(self, endpoint: Endpoint, carrier: Carrier) -> GetNodeStatusResponse:
+        """Fetch a node's status, with the problems that it reports although it is ready."""
         ...
 
     async def quorum(self, endpoint: Endpoint) -> QuorumFacts:
@@ -129,13 +129,10 @@ class RealNetwork:
         return answer_from_wire(await self._first_call(endpoint, stub.GetMetadata, request))
 
     async def identity(self, endpoint: Endpoint, carrier: Carrier) -> tuple[int, str]:
-        status = await self._status(endpoint, carrier)
+        status = await self.status(endpoint, carrier)
         return status.node_id, status.cluster_id
 
-    async def warnings(self, endpoint: Endpoint) -> Sequence[NodeWarning]:
-        return (await self._status(endpoint, "grpc")).warnings
-
-    async def _status(self, endpoint: Endpoint, carrier: Carrier) -> GetNodeStatusResponse:
+    async def status(self, endpoint: Endpoint, carrier: Carrier) -> GetNodeStatusResponse:
         from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
         stub = self._stubs(endpoint, carrier).metadata

@@ -45,6 +45,7 @@ from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permiss
 from logcluster.overview.cluster_checks import Check, Status
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.interpreter import OPTIMISED, PLAIN, UNKNOWN, Interpreter
+from logcluster.wire.gen.logcluster.v1.metadata_pb2 import GetNodeStatusResponse, NodeWarning
 
 IDS = (0, 1, 2)
 BOOTSTRAP = "b0.example:7070,b1.example:7070,b2.example:7070"
@@ -177,6 +178,7 @@ class FakeNetwork:
         )
         self.quorums: list[QuorumFacts | LeaderNotAvailable] = [quorum_of(*map(voter, IDS))]
         self.least = 2
+        self.statuses: dict[str, GetNodeStatusResponse] = {}
         self.pages: dict[int, str] = {}
         self.transactions: dict[str, list[TransactionFacts] | LogClusterError] = {}
         self.work = Work()
@@ -226,8 +228,8 @@ class FakeNetwork:
             raise found
         return found
 
-    async def warnings(self, endpoint: Endpoint) -> list[Any]:
-        return []
+    async def status(self, endpoint: Endpoint, carrier: str) -> GetNodeStatusResponse:
+        return self.statuses.get(endpoint.host, GetNodeStatusResponse())
 
     async def min_in_sync(self, endpoint: Endpoint, topic: str) -> int:
         self.asked_for.append(topic)
@@ -787,7 +789,7 @@ def test_a_user_who_may_not_describe_the_cluster_learns_of_damage_in_its_topics(
     remote = SimpleNamespace(problems=[])
     replicas = [SimpleNamespace(topic="orders", topic_id=b"x", partition=0, is_leader=True, remote=remote)]
 
-    async def deny(endpoint: Endpoint) -> None:
+    async def deny(endpoint: Endpoint, carrier: str) -> None:
         raise ClusterAuthorizationFailed
 
     async def describe_replicas(topics: list[str], *, broker_id: int) -> list[SimpleNamespace]:
@@ -795,7 +797,7 @@ def test_a_user_who_may_not_describe_the_cluster_learns_of_damage_in_its_topics(
             raise BrokerNotAvailable("nobody there")
         return replicas
 
-    monkeypatch.setattr(network, "warnings", deny)
+    monkeypatch.setattr(network, "status", deny)
     network.work.admin.describe_replicas = describe_replicas
     assert ("tiering", "") not in checks(exit_code=0)
     network.answer = replace(network.answer, topics=(replace(topic(IDS), is_tiered=True),))
@@ -804,3 +806,13 @@ def test_a_user_who_may_not_describe_the_cluster_learns_of_damage_in_its_topics(
     assert bad(checks(exit_code=1)) == {("tiering-damaged", "orders-0")}
     replicas.clear()
     assert checks(exit_code=0)["tiering", ""]["found"] == "not checked: broker 0: nobody there"
+
+
+def test_postponed_expiry_warns_and_the_clock_of_a_dedicated_controller_fails(network: FakeNetwork) -> None:
+    network.statuses["b0.example"] = GetNodeStatusResponse(notices=[NodeWarning(check="expiry", hint="wait")])
+    assert bad(checks(exit_code=0), "warning") == {("expiry", "broker 0")}
+    network.quorums = [quorum_of(*map(voter, (0, 1, 9)))]
+    network.nodes["b9.example"] = (9, "shop")
+    for host in ("b1.example", "b9.example"):
+        network.statuses[host] = GetNodeStatusResponse(warnings=[NodeWarning(check="clock", hint="use NTP")])
+    assert bad(checks(exit_code=1)) == {("clock", "broker 1"), ("clock", "node 9")}
