@@ -1,14 +1,22 @@
 """The conditions of a queue's deletion still hold when it takes effect."""
 
 import asyncio
+from contextlib import suppress
 from functools import partial
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support.sim.consuming_scene import play
 
 from logcluster.broker.catalog.client import CatalogClient
+from logcluster.broker.catalog.reaper import Reaper
+from logcluster.broker.relay.consuming import deletion as leader_deletion
+from logcluster.broker.relay.consuming.removal import Removal
 from logcluster.broker.relay.relay import BrokerRelay
+from logcluster.core.controller.requests import DeleteTopics
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, PreconditionFailed, RequestTimedOut
+from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.node.catalog import CatalogComponent
 from logcluster.node.routing import Routing
 from logcluster.sim.workload.routing.workload import CALLER, Unlisted
 
@@ -32,6 +40,17 @@ def delay_the_catalog(monkeypatch, error=None):
     monkeypatch.setattr(CatalogClient, "delete_queue", delete_queue)
 
 
+def delay_the_count(monkeypatch):
+    original = BrokerRelay.count
+
+    async def slow_count(*args, **kwargs):
+        counts = await original(*args, **kwargs)
+        await asyncio.sleep(1)
+        return counts
+
+    monkeypatch.setattr(BrokerRelay, "count", slow_count)
+
+
 async def start_deletion(scene, node_id=0, **conditions):
     deletion = asyncio.ensure_future(delete(scene, node_id, **conditions))
     await scene.world.sleep_ms(300)
@@ -40,16 +59,9 @@ async def start_deletion(scene, node_id=0, **conditions):
 
 @pytest.mark.parametrize(("condition", "reason"), [("if_empty", "not empty"), ("if_unused", "in use")])
 def test_what_arrives_after_the_count_prevents_the_deletion(monkeypatch, condition, reason):
-    original = BrokerRelay.count
-
-    async def slow_count(*args, **kwargs):
-        counts = await original(*args, **kwargs)
-        await asyncio.sleep(1)
-        return counts
-
     async def script(scene):
         await scene.declare()
-        monkeypatch.setattr(BrokerRelay, "count", slow_count)
+        delay_the_count(monkeypatch)
         deletion = await start_deletion(scene, **{condition: True})
         await (scene.publish(1) if condition == "if_empty" else scene.consume(0))
         with pytest.raises(PreconditionFailed, match=reason):
@@ -118,3 +130,105 @@ def test_the_next_leader_completes_the_deletion(monkeypatch):
         assert not scene.exists(other)
 
     play(script)
+
+
+@pytest.mark.parametrize("is_automatic", [False, True])
+@pytest.mark.parametrize("error", [None, RequestTimedOut, CoordinatorNotAvailable])
+def test_a_worker_joins_only_if_the_deletion_of_an_unused_queue_is_refused(monkeypatch, error, is_automatic):
+    async def script(scene):
+        await scene.declare(is_auto_delete=is_automatic)
+        await scene.publish(1)
+        consumer = await scene.consume(0) if is_automatic else None
+        delay_the_catalog(monkeypatch, error)
+        deletion = asyncio.ensure_future(consumer.close() if consumer else delete(scene, if_unused=True))
+        await scene.world.sleep_ms(300)
+        jobs = []
+        with suppress(LogClusterError):
+            async with scene.client.queue(scene.queue.topic, group=scene.queue.topic) as worker:
+                jobs = await worker.read(1, timeout_ms=3_000)
+                await scene.world.sleep_ms(1_500)
+                assert scene.exists(0) == bool(jobs)
+        await asyncio.gather(deletion, return_exceptions=True)
+        assert bool(jobs) == (error is CoordinatorNotAvailable)
+
+    play(script, brokers=1)
+
+
+def test_a_deletion_with_an_unknown_outcome_is_logged(monkeypatch):
+    async def script(scene):
+        await scene.declare()
+        monkeypatch.setattr(leader_deletion, "log", log := Mock())
+        delay_the_catalog(monkeypatch, RequestTimedOut)
+        await delete(scene, if_empty=True)
+        assert [call.args for call in log.warning.call_args_list] == [("queue_deletion_in_doubt",)]
+
+    play(script, brokers=1)
+
+
+def test_a_message_that_the_next_leader_acknowledges_prevents_the_deletion(monkeypatch):
+    original, is_published = CatalogComponent._change_metadata, asyncio.Event()
+
+    async def change_metadata(self, request):
+        if isinstance(request, DeleteTopics):
+            await is_published.wait()
+        return await original(self, request)
+
+    async def script(scene):
+        await scene.declare()
+        image = scene.world.nodes[0].node.context.image()
+        coordinator = image.topic_by_name(CATALOG_TOPIC).partitions[0].leader_id
+        assert coordinator != scene.leader
+        request = partial(scene.catalog(coordinator).delete_queue, scene.queue, None, leader_epoch=0)
+        deletion = asyncio.ensure_future(scene.on(coordinator, request))
+        await scene.world.sleep_ms(300)
+        await scene.kill_leader()
+        await scene.publish(1)
+        is_published.set()
+        with pytest.raises(LogClusterError, match="newer leader"):
+            await deletion
+        assert await scene.count(coordinator) == (1, 0, 0)
+
+    monkeypatch.setattr(CatalogComponent, "_change_metadata", change_metadata)
+    play(script)
+
+
+def test_a_delayed_message_that_arrives_during_the_count_prevents_the_deletion(monkeypatch):
+    async def script(scene):
+        await scene.declare()
+        delay_the_count(monkeypatch)
+        deletion = await start_deletion(scene, if_empty=True)
+        async with scene.client.producer() as producer:
+            await producer.send(scene.queue.topic, b"kept", delay_ms=60_000)
+        with pytest.raises(PreconditionFailed, match="not empty"):
+            await deletion
+
+    play(script, brokers=1)
+
+
+def test_a_declaration_does_not_return_a_queue_whose_topic_is_gone(monkeypatch):
+    async def script(scene):
+        await scene.declare()
+        old = scene.queue
+        with monkeypatch.context() as patch:
+            patch.setattr(Reaper, "has_lost_topic", lambda *_: False)  # as if the coordinator's metadata were behind
+            await scene.client.admin.delete_topic(old.topic)
+            declaration = asyncio.ensure_future(scene.declare())
+            await scene.world.sleep_ms(300)
+        await declaration
+        assert scene.queue.topic_id != old.topic_id
+
+    play(script, brokers=1)
+
+
+def test_no_consumer_is_added_after_the_task_that_began_a_deletion_has_ended(monkeypatch):
+    async def script(scene):
+        await scene.declare()
+        delay_the_catalog(monkeypatch)
+        deletion = await start_deletion(scene, if_unused=True)
+        deletion.cancel()
+        monkeypatch.setattr(Removal, "delete_on_request", AsyncMock())  # the listener does not repeat it
+        await scene.on(0, scene.consuming(0).leader._queues[scene.queue.topic_id].on_queue_over)
+        with pytest.raises(LogClusterError):
+            await scene.consume(0)
+
+    play(script, brokers=1)

@@ -1,8 +1,11 @@
 """The times that were stored while a clock was wrong cost no message after its correction."""
 
+from unittest.mock import Mock
+
 import pytest
 from support.sim.consuming_scene import play
 
+from logcluster.broker.relay.consuming import removal
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
 from logcluster.node.leases import LeasesComponent
@@ -106,3 +109,14 @@ def test_a_queue_is_not_abandoned_because_its_worker_left_while_the_clock_was_be
         assert "dlq.g" in await admin.list_topics()
 
     play(script, brokers=1, settings={"broker.retention_check_interval_ms": 500})
+
+
+def test_an_expired_queue_that_waits_searches_its_log_once(monkeypatch):
+    async def script(scene):
+        await scene.declare(x_message_ttl=HOUR_MS, **DELAY_QUEUE)
+        await send(scene, timestamp_ms=scene.world.driver.clock.now_ms() + 10_000)
+        await scene.world.sleep_ms(5_000)
+        assert scene.exists(0) and search.call_count == 1
+
+    monkeypatch.setattr(removal, "find_max_timestamp", search := Mock(wraps=removal.find_max_timestamp))
+    play(script, brokers=1)

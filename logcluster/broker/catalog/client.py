@@ -152,8 +152,14 @@ class CatalogClient:
             return current
         if owner is not None and queue.owner is None:  # a connection's durable queue
             check_not_standby(self._metadata.image, queue.topic)
-        response = await self._change(Change(declare_queue=entries.queue_to_proto(queue)), owner)
-        stored = entries.queue_from_proto(response.queue)
+        request = Change(declare_queue=entries.queue_to_proto(queue))
+        stored = entries.queue_from_proto((await self._change(request, owner)).queue)
+        deadline_ms = self._clock.monotonic_ms() + TIMEOUT_MS
+        while stored.topic_id in self._metadata.image.deleted_topic_ids:  # the coordinator's metadata is behind
+            if self._clock.monotonic_ms() >= deadline_ms:
+                raise CoordinatorNotAvailable(f"queue {queue.name!r} is still being deleted")
+            await self._clock.sleep_ms(_RETRY.backoff_ms)
+            stored = entries.queue_from_proto((await self._change(request, owner)).queue)
         known = self._view.queue(queue.virtual_host, queue.name)
         return known if known is not None and known.id == stored.id else stored
 

@@ -14,12 +14,13 @@ from logcluster.broker.catalog.topics import QueueTopics
 from logcluster.broker.catalog.writer import Writer
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, Delete
-from logcluster.core.catalog.records import StoredCatalog, is_pending
+from logcluster.core.catalog.records import StoredCatalog, TopicRemoval, is_pending
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.catalog.state import CatalogState
 from logcluster.core.metadata.image import MetadataDelta
+from logcluster.core.metadata.named_queues import check_leader_epoch
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
-from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator, PreconditionFailed
+from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator
 from logcluster.model.routing.entries import NamedQueue, Owner
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
@@ -152,20 +153,21 @@ class CatalogLeader:
 
     async def _delete_queue(self, queue: NamedQueue, owner: Owner | None, leader_epoch: int | None = None) -> None:
         def delete(rules: CatalogRules) -> bool:
-            if leader_epoch is not None:
-                self._check_leader(rules.state.queue(queue.virtual_host, queue.name), queue.id, leader_epoch)
             rules.delete_queue(queue, owner)
             return queue.topic in rules.state.removals
 
+        if leader_epoch is not None:
+            await self._delete_topic(queue, leader_epoch)
         while await self._decide(queue.topic, delete, bool):
             pass
 
-    def _check_leader(self, current: NamedQueue | None, queue_id: int, leader_epoch: int) -> None:
-        """A former leader does not know the consumers of its successor."""
-        if current is not None and current.id == queue_id and current.topic_id is not None:
-            partition = self._metadata.image.partition(current.topic_id, 0)
-            if partition is not None and partition.leader_epoch > leader_epoch:
-                raise PreconditionFailed(f"queue {current.name!r} has a newer leader", hint="")
+    async def _delete_topic(self, queue: NamedQueue, leader_epoch: int) -> None:
+        """The topic goes first, because only the controller can order its deletion with an election."""
+        current = self._writer.state.queue(queue.virtual_host, queue.name)
+        if current is not None and current.id == queue.id and current.topic_id is not None:
+            if (topic := self._metadata.image.topics.get(current.topic_id)) is not None:
+                check_leader_epoch(topic, leader_epoch)  # a controller before 0.14.0 ignores the condition
+            await self._topics.delete([TopicRemoval(current.topic, current.topic_id)], leader_epoch_max=leader_epoch)
 
     async def _delete_virtual_host(self, name: str) -> None:
         await self._writer.submit(lambda rules: rules.delete_virtual_host(name))

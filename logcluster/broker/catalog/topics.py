@@ -199,9 +199,8 @@ class QueueTopics:
         for error in errors.values():
             log.warning("catalog_change_delayed", error=error.message)
 
-    async def _remove(self, removals: Sequence[TopicRemoval]) -> None:
-        if not removals:
-            return
+    async def delete(self, removals: Sequence[TopicRemoval], *, leader_epoch_max: int | None = None) -> None:
+        """Delete the topics of queues, and wait until the metadata shows that. See `DeleteTopics`."""
         topic_ids = {
             topic.name: topic.topic_id
             for removal in removals
@@ -211,10 +210,16 @@ class QueueTopics:
             and removal.topic_id in (None, topic.topic_id)
         }
         if topic_ids:
-            for result in await self._change(DeleteTopics(names=tuple(topic_ids), topic_ids=topic_ids)):
+            request = DeleteTopics(names=tuple(topic_ids), topic_ids=topic_ids, leader_epoch_max=leader_epoch_max)
+            for result in await self._change(request):
                 if result.error is not None and not isinstance(result.error, UnknownTopicOrPartition | UnknownTopicId):
                     raise result.error
             await self._see(lambda image: not any(topic_id in image.topics for topic_id in topic_ids.values()))
+
+    async def _remove(self, removals: Sequence[TopicRemoval]) -> None:
+        if not removals:
+            return
+        await self.delete(removals)
         failpoint("catalog.topic.after_delete")
         await _all(self._forget_group(removal.topic) for removal in removals)
         for removal in removals:

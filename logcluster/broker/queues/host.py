@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import replace
 from itertools import zip_longest
+from typing import Final
 
 from logcluster.broker.queues import waiting
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
@@ -14,6 +15,7 @@ from logcluster.broker.queues.partition_driver import Notify, QueuePartitionDriv
 from logcluster.broker.queues.sessions import Connection, OpenSession
 from logcluster.broker.queues.stalls import find_stall
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS, QueueStates
+from logcluster.broker.queues.topic_groups import TopicGroups
 from logcluster.broker.queues.transactions import QueueTransactions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
@@ -28,7 +30,9 @@ from logcluster.core.queues.waiting import RecordCounts
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     BrokerNotAvailable,
+    CoordinatorNotAvailable,
     InvalidRequest,
+    LeaderNotAvailable,
     LogClusterError,
     NotLeaderOrFollower,
     QueueSessionNotFound,
@@ -42,6 +46,9 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler, TaskScope
+
+DELETION_MS: Final = 60_000
+"""How long the coordinators may take to delete the state of a queue in all partitions."""
 
 
 class LocalQueues:
@@ -93,7 +100,10 @@ class LocalQueues:
             may_be_fenced=may_be_fenced,
         )
         self._transactions = QueueTransactions(add_to_transaction, clock=clock)
+        self._topic_groups = TopicGroups(self._environment)
         self._groups: dict[str, GroupQueues] = {}
+        self._deleting: dict[str, int] = {}
+        """Until when the state of each group may be partly deleted."""
         self._is_ending = False
 
     # -- life ----------------------------------------------------------------------------------------------------
@@ -250,6 +260,17 @@ class LocalQueues:
         """Raises `InvalidRequest` for the group of a named queue, which would deliver its messages again."""
         refuse_named_queue(self._image(), group, "delete the queue's progress", InvalidRequest)
 
+    def prepare_deletion(self, name: str, topic_ids: Container[TopicId] | None) -> None:
+        """Keep this broker from storing a group's state again, unless it has workers. Every broker gets a deletion."""
+        now_ms, group = self._clock.monotonic_ms(), self._groups.get(name)
+        self._deleting = {other: until_ms for other, until_ms in self._deleting.items() if until_ms > now_ms}
+        self._deleting[name] = now_ms + DELETION_MS
+        if group is not None:
+            for queue in list(group.queues.values()):
+                is_named = topic_ids is None or queue.name.topic_id in topic_ids
+                if is_named and not group.sessions.read_any(frozenset([queue.topic])):
+                    queue.close()
+
     def topic_id(self, topic: str) -> TopicId:
         """Raises UnknownTopicOrPartition."""
         topic_id = self._image().topic_ids.get(topic)
@@ -277,15 +298,18 @@ class LocalQueues:
     ) -> list[QueuePartitionDriver]:
         """Load every queue that needs a partition's records. Raises as `existing`. Cancellation: atomic.
 
-        A queue has no state yet in a partition that was added while it had no workers, but it has in the first one.
+        That includes a queue with state only in other partitions, such as one that had no workers since this was added.
         """
         topic_id, index = leadership.replica.topic_id_partition
-        groups = await self.groups_of(leadership, timeout_ms=timeout_ms)
-        if index:
-            groups = [*groups, *await self._environment.states.groups_of(topic_id, 0, timeout_ms=timeout_ms)]
+        elsewhere = await self._topic_groups.find(topic_id)
+        here = await self.groups_of(leadership, timeout_ms=timeout_ms)
+        groups = [group for group in dict.fromkeys([*here, *elsewhere]) if group != excluded]
         if leadership.is_over:
             raise NotLeaderOrFollower(topic=leadership.replica.topic, partition=index)
-        return [self.group(group).open(leadership) for group in dict.fromkeys(groups) if group != excluded]
+        for group in groups:
+            if self._deleting.get(group, 0) > self._clock.monotonic_ms() and self.loaded(group, leadership) is None:
+                raise CoordinatorNotAvailable(f"queue {group!r} is being deleted, and loading it would create it again")
+        return [self.group(group).open(leadership) for group in groups]
 
     async def _exists(self, group: str, leadership: Leadership, *, timeout_ms: int) -> bool:
         if self.loaded(group, leadership) is not None:
@@ -341,9 +365,9 @@ class LocalQueues:
         """Count the records that wait to be dead-lettered, or may do so. Raises as `counts`. Cancellation: atomic."""
         return await waiting.count_letters(self.open(group, item), self._environment, timeout_ms=STATE_TIMEOUT_MS)
 
-    async def newest_expiring_ms(self, group: str, item: NamesPartition) -> int | None:
-        """The log's newest timestamp, or None if no record near the head has a time to live. Raises as `counts`."""
-        return await waiting.newest_expiring_ms(self.open(group, item), self._environment, timeout_ms=STATE_TIMEOUT_MS)
+    async def has_expiring(self, group: str, item: NamesPartition) -> bool:
+        """Whether a record near the head of the queue has a time to live. Raises as `counts`."""
+        return await waiting.has_expiring(self.open(group, item), self._environment, timeout_ms=STATE_TIMEOUT_MS)
 
     async def purge(self, group: str, item: NamesPartition, *, timeout_ms: int = STATE_TIMEOUT_MS) -> int:
         """Finish the records that `counts` calls ready, and return their number when that is stored.
@@ -369,6 +393,7 @@ class LocalQueues:
         Raises:
             LogClusterError: as `MetadataImage.check_feature_level`.
             UnknownTopicOrPartition: none of the topics exists.
+            LeaderNotAvailable: the group is that of a named queue that is being deleted.
             LogClusterError: as `GroupSessions.open`.
         """
         image = self._image()
@@ -376,6 +401,8 @@ class LocalQueues:
         topic_ids = dict.fromkeys(image.topic_ids[topic] for topic in request.topics if topic in image.topic_ids)
         if not topic_ids:
             raise UnknownTopicOrPartition(topic=request.topics[0])
+        if any(leadership.is_being_deleted for leadership in self.led([request.group])):
+            raise LeaderNotAvailable("the queue is being deleted", topic=request.group, partition=0)
         # What else it may have held is deleted.
         held = {key: ranges for key, ranges in request.held.items() if key.topic_id in topic_ids}
         return self.group(request.group).open_session(replace(request, held=held), caller)

@@ -10,7 +10,6 @@ from typing import Final
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.broker.replication.reads import find_max_timestamp
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.waiting import RecordCounts
 from logcluster.model.errors import LeaderNotAvailable, RequestTimedOut
@@ -36,14 +35,10 @@ async def count_letters(queue: QueuePartitionDriver, environment: Environment, *
     return core.describe().archiving_count + (0 if core.waiting.read_count else ready_count)
 
 
-async def newest_expiring_ms(queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int) -> int | None:
-    """See `LocalQueues.newest_expiring_ms`."""
+async def has_expiring(queue: QueuePartitionDriver, environment: Environment, *, timeout_ms: int) -> bool:
+    """See `LocalQueues.has_expiring`."""
     await count(queue, environment, timeout_ms=timeout_ms)  # reads the head of the queue
-    core, replica = await queue.require_core(timeout_ms=timeout_ms), queue.leadership.replica
-    if not core.waiting.has_expiries:
-        return None
-    newest = await find_max_timestamp(replica, environment.disk, end_offset=replica.high_watermark)
-    return None if newest is None else newest.timestamp_ms
+    return (await queue.require_core(timeout_ms=timeout_ms)).waiting.has_expiries
 
 
 async def purge(

@@ -71,9 +71,9 @@ class Leadership(Role[int]):
         "_host",
         "_start_committed",
         "guard",
+        "is_being_deleted",
         "is_over",
         "machines",
-        "pending_deletion_count",
         "replica",
         "state",
         "subscriptions",
@@ -94,8 +94,8 @@ class Leadership(Role[int]):
         """By follower id."""
         self.machines: list[StateMachine] = []
         self.guard: AppendGuard | None = None
-        self.pending_deletion_count = 0
-        """The deletions of the topic that rely on its being empty. Nothing is appended while there is one."""
+        self.is_being_deleted = False
+        """A deletion relies on the queue's being empty or unused, so it takes no record and no worker."""
         self.tier: LeaderTier | None = None
         self._start_committed: Signal | None = None
         self.transactions = LedTransactions(self)
@@ -249,7 +249,7 @@ class Leadership(Role[int]):
         """
         try:
             self.replica.check_writable()
-            if self.pending_deletion_count:
+            if self.is_being_deleted:
                 raise self._being_deleted()
             self._take_room(0)
             if acks_all:
@@ -273,7 +273,7 @@ class Leadership(Role[int]):
             if self.is_over:
                 raise self._over()
             replica.check_writable()
-            if self.pending_deletion_count:
+            if self.is_being_deleted:
                 raise self._being_deleted()
             self._take_room(sum([len(batch) for batch, _ in batches]))
             if acks_all and (state.has_full_member or state.is_under_min):

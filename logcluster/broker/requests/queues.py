@@ -255,6 +255,7 @@ class QueueRequests:
         self._queues.check_deletable(group)
         topic_ids = [self._queues.topic_id(topic) for topic in topics] if topics else None
         with audited(caller, "delete_queue", group, topics=list(topics)):
+            self._queues.prepare_deletion(group, topic_ids)
             return await self._kept.delete(group, topic_ids, timeout_ms=timeout_ms)
 
     async def reset(

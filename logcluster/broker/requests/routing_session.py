@@ -225,11 +225,12 @@ class RoutingSession:
         try:
             queue = self._find_usable_queue(name)
             if if_empty and queue.topic_id is not None:
-                if await self._environment.count_delayed(queue.topic, queue.topic_id):
-                    raise self._not_empty(name, "it has delayed messages; `logcluster schedule ls` shows them")
+                await self._check_none_delayed(queue)
                 await self._relay.await_transactions(queue, refusal=f"queue '{name}' was not deleted")
             dependents = await self._relay.dependents(queue, checks_brokers=if_unused)
             counts = await self._relay.count(queue)
+            if if_empty:  # again, because those calls can take seconds, and the leader cannot keep such messages out
+                await self._check_none_delayed(queue)
         except QueueNotFound:
             return 0
         await self._catalog.ready()
@@ -254,6 +255,10 @@ class RoutingSession:
                 await self._relay.delete_if(queue, empty=if_empty, unused=if_unused)
             await self._catalog.delete_queue(queue, self.owner)
         return counts.ready_count
+
+    async def _check_none_delayed(self, queue: NamedQueue) -> None:
+        if queue.topic_id is not None and await self._environment.count_delayed(queue.topic, queue.topic_id):
+            raise self._not_empty(queue.name, "it has delayed messages; `logcluster schedule ls` shows them")
 
     def _not_empty(self, name: str, hint: str) -> PreconditionFailed:
         return PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' not empty", hint=hint)

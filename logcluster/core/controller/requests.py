@@ -241,9 +241,11 @@ class DeleteTopics:
     Args:
         topic_ids: expected ids by name. A topic that was recreated under the same name is not deleted.
         if_standby_source: a topic with another `standby.source` is not deleted; None for no such condition.
+        leader_epoch_max: a topic with a partition in a later leader epoch is not deleted.
     """
 
     if_standby_source: str | None = None
+    leader_epoch_max: int | None = None
     names: tuple[str, ...]
     validate_only: bool = False
     topic_ids: Mapping[str, TopicId] = field(default_factory=dict)

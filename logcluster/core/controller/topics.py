@@ -30,7 +30,7 @@ from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerStat
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import TopicImage
-from logcluster.core.metadata.named_queues import check_changed_keys, refuse_named_queue
+from logcluster.core.metadata.named_queues import check_changed_keys, check_leader_epoch, refuse_named_queue
 from logcluster.core.metadata.records import (
     ConfigRecord,
     MetadataRecord,
@@ -313,6 +313,7 @@ class Topics:
                         f"the topic id in the request does not match the current id of topic {name!r}", topic=name
                     )
                 check_standby_source(topic, request.if_standby_source)
+                check_leader_epoch(topic, request.leader_epoch_max)
             except LogClusterError as error:
                 results.append(TopicResult(name=name, error=error))
                 continue

@@ -7,11 +7,17 @@ from dataclasses import replace
 from typing import Final
 
 from logcluster.core.metadata.group_config import queue_policy
-from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import STALE, handovers_of, not_created_error, standby_source_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import FIFO_SUFFIX, PRIORITY_DEFAULT, TOPIC_PREFIX, mirrored
-from logcluster.model.errors import FencedLeaderEpoch, InvalidConfig, InvalidTopic, LogClusterError
+from logcluster.model.errors import (
+    FencedLeaderEpoch,
+    InvalidConfig,
+    InvalidTopic,
+    LogClusterError,
+    PreconditionFailed,
+)
 from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.queues import QueuePolicy
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
@@ -120,6 +126,12 @@ def is_fixed_key(name: str, key: str) -> bool:
     if key in ("message.deduplication.ms", "retention.ms"):
         return name.startswith(TOPIC_PREFIX)
     return key.startswith(_FIXED_KEY_PREFIXES) and key not in _FREE_KEYS
+
+
+def check_leader_epoch(topic: TopicImage, epoch_max: int | None) -> None:
+    """Refuse a deletion by a former leader, which does not know the messages and consumers of its successor."""
+    if epoch_max is not None and any(one.leader_epoch > epoch_max for one in topic.partitions.values()):
+        raise PreconditionFailed(f"topic {topic.name!r} has a newer leader", hint="")
 
 
 def catalog_epoch_of(image: MetadataImage) -> int | None:

@@ -8,6 +8,7 @@ from logcluster.broker.catalog.leader import CatalogLeader
 from logcluster.broker.queues.routing import RoutingTask
 from logcluster.broker.relay.consuming.dispatch import Dispatch
 from logcluster.broker.relay.consuming.lifetimes import Lifetimes
+from logcluster.broker.relay.consuming.removal import Removal
 from logcluster.broker.relay.consuming.served_queue import ServedQueue
 from logcluster.broker.relay.consuming.stock import Stock
 from logcluster.broker.relay.publishing import Publisher
@@ -134,6 +135,6 @@ ABLATIONS: Final = (
         source="a delay queue with x-expires",
         expected=frozenset({"routing-lost"}),
         profile="routing",
-        patch=Patch(Edit(ServedQueue._delete, "await self._count_letters(letters_wait_ms) or ", "")),
+        patch=Patch(Edit(Removal._delete, "await self.count_letters(letters_wait_ms)", "False")),
     ),
 )

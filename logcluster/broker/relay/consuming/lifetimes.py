@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from logcluster.broker.cluster_clock import expiry_ms
@@ -162,7 +162,7 @@ class Lifetimes:
             self.check_in(topic_id, remaining_ms)
         return remaining_ms <= 0
 
-    def awaits_messages(self, topic_id: TopicId, newest_ms: int) -> bool:
+    async def awaits_messages(self, topic_id: TopicId, find_newest_ms: Callable[[], Awaitable[int]]) -> bool:
         """Return whether an expired queue's messages are younger than `expires_ms`. Later messages do not count.
 
         A wrong clock postpones the expiry of messages, but not that of their queue.
@@ -171,7 +171,7 @@ class Lifetimes:
         if lifetime is None or lifetime.queue.options.expires_ms is None:
             return False
         if lifetime.newest_ms is None:
-            lifetime.newest_ms = newest_ms
+            lifetime.newest_ms = await find_newest_ms()
         return expiry_ms(self._environment.clock) < lifetime.newest_ms + lifetime.queue.options.expires_ms
 
     def check_in(self, topic_id: TopicId, delay_ms: int) -> None:

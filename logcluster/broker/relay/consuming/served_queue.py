@@ -9,47 +9,33 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, NamedTuple, NoReturn
+from typing import Final
 
-from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
-from logcluster.broker.relay.consuming.deletion import delete_as_leader
 from logcluster.broker.relay.consuming.dispatch import Dispatch
 from logcluster.broker.relay.consuming.environment import Environment
-from logcluster.broker.relay.consuming.lifetimes import RETRY_MS, WORKER_CHECK_MS, Lifetimes
+from logcluster.broker.relay.consuming.lifetimes import Lifetimes
 from logcluster.broker.relay.consuming.messages import Event, Operation
+from logcluster.broker.relay.consuming.removal import LETTERS_WAIT_MS, QueuePartition, Removal
 from logcluster.broker.relay.consuming.roll_call import RollCall
 from logcluster.broker.relay.consuming.stock import Stock
 from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, PreconditionFailed, QueueNotFound
+from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, QueueNotFound
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
-from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.routing.entries import NamedQueue
-from logcluster.runtime.event_log import get_logger
 from logcluster.wire.status import error_detail
-
-log = get_logger("relay")
 
 GRACE_MS: Final = 1_000
 """How long the holders of a broken link keep their messages."""
 LEADERSHIP_WAIT_MS: Final = 5_000
 LEADERSHIP_PAUSE_MS_MAX: Final = 50
 READ_RETRY_MS: Final = 100
-LETTERS_WAIT_MS: Final = 2_000
-"""How long a client's cancellation or deletion waits for the queue's dead letters to be stored."""
-LETTERS_PAUSE_MS: Final = 10
 _DETACH: Final = Operation(kind=Operation.KIND_DETACH)
 _NEED_AN_ANSWER: Final = frozenset(
     {Operation.KIND_CONSUME, Operation.KIND_GET, Operation.KIND_COUNT, Operation.KIND_PURGE, Operation.KIND_DELETE}
 )
-
-
-class _Partition(NamedTuple):
-    topic: str
-    partition: int
-    topic_id: bytes
 
 
 class ServedQueue:
@@ -209,7 +195,8 @@ class ServedQueue:
             if partition is not None and partition.leader_epoch >= self._leader_epoch:
                 if partition.leader_id != environment.broker_id:
                     break
-                if led := environment.queues.led([image.topics[self.topic_id].name]):
+                led = environment.queues.led([image.topics[self.topic_id].name])
+                if led and not led[0].is_being_deleted:  # a deletion outlasts the task that began it
                     return led[0]
             await environment.clock.sleep_ms(pause_ms)
             pause_ms = min(2 * pause_ms, LEADERSHIP_PAUSE_MS_MAX)
@@ -227,7 +214,8 @@ class ServedQueue:
                 await turns.begin(10)
                 await (self._drop(subscriber) if operation is None else self._apply(subscriber, operation))
         if self._is_check_due:
-            await self._check_lifetime()
+            await self._removal().check_lifetime()
+            self._is_check_due = False
         has_delivered = self._dispatch is not None and await self._deliver(self._dispatch)
         if has_delivered or self._is_woken or self._attaching or self._inbox:
             if turns.is_full:
@@ -334,7 +322,7 @@ class ServedQueue:
         if operation.kind == Operation.KIND_CLOSE:
             await dispatch.close(holding, is_seen=False)  # the listener has requeued those that it received
         if was_consumer:
-            await self._on_consumer_left(dispatch, is_orderly=not operation.is_forced)
+            await self._removal().on_consumer_left(is_orderly=not operation.is_forced)
 
     async def _answer(self, subscriber: Subscriber, operation: Operation) -> None:
         kind, sequence = operation.kind, operation.sequence
@@ -343,7 +331,7 @@ class ServedQueue:
             self._lifetimes.use(self.topic_id)
         try:
             if kind == Operation.KIND_DELETE:
-                await self._delete_on_request(if_empty=operation.if_empty, if_unused=operation.if_unused)
+                await self._removal().delete_on_request(if_empty=operation.if_empty, if_unused=operation.if_unused)
             elif dispatch is None:
                 await self._count(subscriber, operation)
             elif kind == Operation.KIND_GET:
@@ -367,11 +355,11 @@ class ServedQueue:
 
     async def _count(self, subscriber: Subscriber, operation: Operation) -> None:
         """Answer a count or a purge. An empty log needs no state."""
-        queues, replica = self._environment.queues, self._leadership.replica
-        partition = _Partition(replica.topic, 0, self.topic_id)
+        queues, replica, removal = self._environment.queues, self._leadership.replica, self._removal()
+        partition = QueuePartition(replica.topic, 0, self.topic_id)
         ready_count = held_count = 0
-        letter_count = await self._count_letters(LETTERS_WAIT_MS) if operation.counts_letters else 0
-        may_have_consumers = operation.checks_brokers and not self._consumer_count() and not await self._knows_all()
+        letter_count = await removal.count_letters(LETTERS_WAIT_MS) if operation.counts_letters else 0
+        may_have_consumers = operation.checks_brokers and not self.consumer_count() and not await removal.knows_all()
         if self._leadership.is_over:
             raise NotLeaderOrFollower
         if replica.start_offset < replica.log.log_end_offset:
@@ -384,15 +372,15 @@ class ServedQueue:
             sequence=operation.sequence,
             ready_count=ready_count,
             unacknowledged_count=held_count,
-            consumer_count=self._consumer_count(),
+            consumer_count=self.consumer_count(),
             last_stable_offset=replica.last_stable_offset,
             high_watermark=replica.high_watermark,
             letter_count=letter_count,
             may_have_consumers=may_have_consumers,
         )
 
-    def _consumer_count(self) -> int:
-        """Count the consumers of all listeners, and the group's other workers."""
+    def consumer_count(self) -> int:
+        """See `Users`."""
         group, dispatch = self._environment.queues.awake(self._leadership.replica.topic), self._dispatch
         worker_count = 0 if group is None else len(group.sessions)
         return worker_count if dispatch is None else worker_count - dispatch.stock.is_open + len(dispatch.consumers)
@@ -430,117 +418,22 @@ class ServedQueue:
             for holding in list(subscriber.holders.values()):
                 await dispatch.close(holding, is_seen=True)
             if len(dispatch.consumers) < consumer_count:
-                await self._on_consumer_left(dispatch, is_orderly=False)
+                await self._removal().on_consumer_left(is_orderly=False)
         del self.subscribers[subscriber.listener.process]
 
     # The queue's lifetime.
 
-    async def _on_consumer_left(self, dispatch: Dispatch, *, is_orderly: bool) -> None:
-        lifetimes, topic_id = self._lifetimes, self.topic_id
-        if not is_orderly:
-            lifetimes.doubt(topic_id)
-        if dispatch.consumers:
-            return
-        if is_orderly and lifetimes.is_in_doubt(topic_id) and await self._knows_all():
-            lifetimes.end_doubt(topic_id)
-        lifetimes.use(topic_id)
-        if self._queue.is_auto_delete and self._consumer_count():
-            lifetimes.check_in(topic_id, WORKER_CHECK_MS)
-        elif self._queue.is_auto_delete:
-            await self._delete("auto-delete", letters_wait_ms=LETTERS_WAIT_MS)
-
-    async def _check_lifetime(self) -> None:
-        if self._consumer_count():
-            self._lifetimes.use(self.topic_id)
-            if self._queue.is_auto_delete and not (self._dispatch and self._dispatch.consumers):
-                self._lifetimes.check_in(self.topic_id, WORKER_CHECK_MS)
-        elif self._lifetimes.has_expired(self.topic_id):
-            if await self._awaits_letters():
-                self._lifetimes.check_in(self.topic_id, RETRY_MS)
-            else:
-                await self._delete("expired")
-        elif self._queue.is_auto_delete and await self._had_consumer():
-            await self._delete("auto-delete")
-        self._is_check_due = False
-
-    async def _knows_all(self) -> bool:
-        """Whether no broker has a consumer that is not counted."""
-        return await self._roll_call.is_complete() and not self._is_consumer_arriving
+    def _removal(self) -> Removal:
+        """Not stored, because that would be a reference cycle."""
+        return Removal(self._queue, self._leadership, self._environment, self._lifetimes, self._roll_call, users=self)
 
     @property
-    def _is_consumer_arriving(self) -> bool:
+    def has_consumers(self) -> bool:
+        """See `Users`."""
+        return self._dispatch is not None and bool(self._dispatch.consumers)
+
+    @property
+    def is_consumer_arriving(self) -> bool:
+        """See `Users`."""
         is_attaching = any(holder.is_consumer for _, operation in self._attaching for holder in operation.holders)
         return is_attaching or any(one is not None and one.kind == Operation.KIND_CONSUME for _, one in self._inbox)
-
-    @property
-    def _may_owe_letters(self) -> bool:
-        replica = self._leadership.replica
-        has_records = replica.start_offset < replica.log.log_end_offset
-        return has_records and self._queue.options.dead_letter_exchange is not None
-
-    async def _count_letters(self, wait_ms: int) -> int:
-        """Count the messages that the queue owes to its dead-letter exchange, after waiting for them to be stored."""
-        clock, replica = self._environment.clock, self._leadership.replica
-        if not self._may_owe_letters:
-            return 0
-        deadline_ms, partition = clock.monotonic_ms() + wait_ms, _Partition(replica.topic, 0, self.topic_id)
-        while (count := await self._environment.queues.letter_count(replica.topic, partition)) and (
-            clock.monotonic_ms() < deadline_ms
-        ):
-            await clock.sleep_ms(LETTERS_PAUSE_MS)
-        return count
-
-    async def _awaits_letters(self) -> bool:
-        """Whether an expired queue has messages that may still expire into its dead-letter exchange."""
-        queues, replica = self._environment.queues, self._leadership.replica
-        if not self._may_owe_letters or self._lifetimes.is_in_doubt(self.topic_id):
-            return False
-        newest_ms = await queues.newest_expiring_ms(replica.topic, _Partition(replica.topic, 0, self.topic_id))
-        return newest_ms is not None and self._lifetimes.awaits_messages(self.topic_id, newest_ms)
-
-    async def _had_consumer(self) -> bool:
-        key = QueuePartitionKey(self._queue.topic, self.topic_id, 0)
-        progress = await self._environment.states.progress_of(key, timeout_ms=STATE_TIMEOUT_MS)
-        return progress is not None and progress.had_consumer
-
-    async def _is_empty(self) -> bool:
-        """Whether the queue has no unfinished message when this returns, not even an uncommitted one."""
-        replica = self._leadership.replica
-        counted_offset = replica.last_stable_offset
-        if replica.start_offset < counted_offset:
-            counts = await self._environment.queues.counts(replica.topic, _Partition(replica.topic, 0, self.topic_id))
-            if any(counts) or await self._count_letters(0):
-                return False
-        return replica.log.log_end_offset == counted_offset
-
-    async def _delete_on_request(self, *, if_empty: bool, if_unused: bool) -> NoReturn:
-        """Raise `QueueNotFound` after the deletion. No consumer is added meanwhile, because this task waits."""
-        name = f"queue '{self._queue.name}' in vhost '{self._queue.virtual_host}'"
-        if if_empty and not await self._is_empty():
-            raise PreconditionFailed(f"{name} not empty", hint="")
-        if if_unused and self._consumer_count():
-            raise PreconditionFailed(f"{name} in use", hint="")
-        await delete_as_leader(self._queue, self._leadership, self._environment, must_stay_empty=if_empty)
-        raise QueueNotFound
-
-    async def _delete(self, reason: str, *, letters_wait_ms: int = 0) -> None:
-        """Delete the queue, which looks unused, unless that must wait. Every automatic deletion comes through here."""
-        if self._lifetimes.is_in_doubt(self.topic_id):
-            return
-        if await self._count_letters(letters_wait_ms) or self._is_consumer_arriving or self._consumer_count():
-            self._lifetimes.check_in(self.topic_id, RETRY_MS)
-            return
-        # Deleting the topic ends this task, which must not interrupt the deletion.
-        if await asyncio.shield(self._environment.scope.spawn(self._try_delete(reason), name="delete")):
-            raise QueueNotFound
-
-    async def _try_delete(self, reason: str) -> bool:
-        queue = self._queue
-        try:
-            await self._environment.catalog.delete_queue(queue, None, leader_epoch=self._leader_epoch)
-        except LogClusterError as error:
-            log.warning("unused_queue_not_deleted", topic=queue.topic, reason=reason, error=repr(error))
-            self._lifetimes.check_in(self.topic_id, RETRY_MS)
-            return False
-        log.info("unused_queue_deleted", topic=queue.topic, reason=reason)
-        return True
