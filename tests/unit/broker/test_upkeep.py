@@ -82,5 +82,5 @@ def test_a_filling_disk_overrides_queues_only_for_records_that_are_on_it(offset:
     work = make()
     work._log_manager = cast(Any, SimpleNamespace(space=SimpleNamespace(room=max(upkeep.DiskSpaceLevel))))
     work.release = lambda *_: 0
-    partition: Any = SimpleNamespace(log=SimpleNamespace(log_start_offset=10))
+    partition: Any = SimpleNamespace(log=SimpleNamespace(log_start_offset=10, topic_id_partition=None))
     assert work.released_offset(partition, offset) == released
