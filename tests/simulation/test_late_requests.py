@@ -1,6 +1,7 @@
 """A request that has waited out a pause of its broker removes nothing that was acknowledged in the meantime."""
 
 import asyncio
+from functools import partial
 
 import pytest
 from support.sim.consuming_scene import play
@@ -82,6 +83,17 @@ def test_an_amqp_purge_that_waits_for_its_link_spares_later_messages(monkeypatch
         monkeypatch.setattr(consuming, "await_transactions", no_wait)
         has_failed = await pause_during(scene, paused, lambda: consuming.purge(scene.queue), lambda: scene.publish(1))
         assert (await scene.count(other), has_failed) == ((1, 0, 0), True)
+
+    play(script)
+
+
+def test_a_conditional_deletion_that_waits_for_its_link_spares_later_messages():
+    async def script(scene):
+        await scene.declare()
+        paused, other = scene.others
+        delete = partial(scene.consuming(paused).delete_if, scene.queue, empty=False, unused=True)
+        assert await pause_during(scene, paused, delete, lambda: scene.publish(1))
+        assert await scene.count(other) == (1, 0, 0)
 
     play(script)
 

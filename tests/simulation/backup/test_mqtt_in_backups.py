@@ -109,10 +109,13 @@ def test_sessions_do_not_expire_in_a_backup_and_expired_messages_are_reported(tm
         await cluster.world.sleep_ms(300)
         await create_backup(client, folder(tmp_path))
 
-    async def target(cluster, client):
+    async def target(cluster, _):
         await cluster.world.sleep_ms(6_000)
-        (warning,) = (await restore_backup(client, folder(tmp_path))).warnings
-        assert warning.startswith("2 queued or retained MQTT messages have passed their expiry interval")
+        cluster.world.driver.clock.skew_ms = -3_600_000
+        async with cluster.world.connect(cluster.world.driver) as client:
+            warnings = (await restore_backup(client, folder(tmp_path))).warnings
+        assert len(warnings) == 1
+        assert warnings[0].startswith("2 queued or retained MQTT messages have passed their expiry interval")
         await cluster.world.sleep_ms(1_500)
         assert await (await cluster.connect("sleeper")).wait_for(1) == [b"lasting"]
 

@@ -142,7 +142,10 @@ def test_an_overdue_scheduled_record_keeps_its_time_to_live():
 
     async def target(world, client):
         await world.sleep_ms(40_000)
-        await restore_backup(client, store)
+        world.driver.clock.skew_ms = -3_600_000
+        async with world.connect(world.driver) as restoring:
+            await restore_backup(restoring, store)
+        world.driver.clock.skew_ms = 0
         async with client.queue("jobs", group="g") as queue:
             assert [one.value for one in await queue.read(1, timeout_ms=5_000)] == [b"job"]
 
