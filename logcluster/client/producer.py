@@ -97,7 +97,7 @@ class Producer(Generic[Value, Key]):
         self._acks = acks
         self._metadata = context.metadata
         self._clock = context.clock
-        self._now_ms = context.clock.now_ms
+        self._cluster_clock = context.connections.cluster_clock
         self._buffer_size_bytes = options.buffer_size_bytes
         self._is_open = False
         self._sender: Sender | None = None
@@ -360,7 +360,7 @@ class Producer(Generic[Value, Key]):
             timing = Timing(deliver_at_ms, delay_ms, ttl_ms, priority, message_id)
             return self._take_timed(topic, value, key, headers, partition, timestamp_ms, timing)
         if timestamp_ms is None:
-            timestamp_ms = self._now_ms()
+            timestamp_ms = self._cluster_clock.now_ms()
         elif type(timestamp_ms) is not int or not 0 <= timestamp_ms <= PLAUSIBLE_TIMESTAMP_MS_MAX:
             timestamp_ms = self._unusual_timestamp(timestamp_ms)
         try:
@@ -550,7 +550,7 @@ class Producer(Generic[Value, Key]):
     ) -> int:
         """Append records of the chunk from `begin` on until the buffer is full; returns where to go on."""
         self._check_open()
-        timestamp_ms = self._now_ms()
+        timestamp_ms = self._cluster_clock.now_ms()
         if not self._is_known(topic):
             return self._hold_chunk(topic, chunk, begin, partition, headers, sent)
         are_values = not headers and set(map(type, chunk)) == {bytes}
@@ -583,7 +583,7 @@ class Producer(Generic[Value, Key]):
         sent: SentRecords,
     ) -> int:
         """As `_append_chunk`, of a topic that is not known yet."""
-        timestamp_ms = self._now_ms()
+        timestamp_ms = self._cluster_clock.now_ms()
         for position in range(begin, len(chunk)):
             key, value = key_and_value(chunk[position])
             try:

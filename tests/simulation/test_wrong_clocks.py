@@ -161,6 +161,18 @@ def test_the_clock_of_a_client_does_not_expire_records(producer_ms, consumer_ms)
     backups.play(script)
 
 
+def test_a_producer_whose_clock_is_behind_does_not_shorten_retention():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1, config={"retention.ms": HOUR_MS})
+        world.driver.clock.skew_ms = -2 * HOUR_MS
+        async with world.connect(world.driver) as writer:
+            await backups.send(writer, "t", [b"kept"])
+        await asyncio.sleep(5)
+        assert await backups.start_of(client, "t") == 0
+
+    backups.play(script, settings=backups.EAGER)
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_one_wrong_clock_does_not_stamp_while_the_third_machine_is_down(restarts):
     async def script(stage):
