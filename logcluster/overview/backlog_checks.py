@@ -6,9 +6,10 @@ The worst result is a warning. The data is fetched through the client, and evalu
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from logcluster.model.errors import QueueNotFound
+from logcluster.model.errors import QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.overview.cluster_checks import Check, count, names, passed, warned
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
@@ -100,8 +101,31 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     return results
 
 
-async def _dead_letters(client: Client) -> list[DeadLetterListing]:
-    return await client.dead_letters.groups(allow_partial=True)
+class _Letters(NamedTuple):
+    listings: list[DeadLetterListing]
+    expiring_topics: list[str]
+    """Those that have undecided letters, and a retention that nobody chose."""
+
+
+async def _dead_letters(client: Client) -> _Letters:
+    found = _Letters(await client.dead_letters.groups(allow_partial=True), [])
+    for topic in sorted({one.topic for one in found.listings if one.undecided_count}):
+        with suppress(TopicAuthorizationFailed, UnknownTopicOrPartition):
+            if (await client.admin.describe_config(topic))["retention.ms"].is_default:
+                found.expiring_topics.append(topic)
+    return found
+
+
+def _judge_letters(found: _Letters, now_ms: int) -> list[Check]:
+    return dead_letters(found.listings, now_ms) + [
+        warned(
+            "dead-letters",
+            topic,
+            "the default retention of this topic deletes undecided dead letters",
+            f"run `logcluster topic alter {topic} -c retention.ms=-1`",
+        )
+        for topic in found.expiring_topics
+    ]
 
 
 def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]:
@@ -129,7 +153,7 @@ def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]
 QUESTIONS: Final = (
     Question("transactions-undecided", _prepared, undecided, "logcluster txn ls --prepared"),
     Question("queues", _queues, queues, "logcluster queue ls"),
-    Question("dead-letters", _dead_letters, dead_letters, "logcluster dlq ls"),
+    Question("dead-letters", _dead_letters, _judge_letters, "logcluster dlq ls"),
     Question("settings", ask_settings, node_settings, "logcluster config show"),
 )
 

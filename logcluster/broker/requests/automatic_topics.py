@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, cast
 
+from logcluster.broker.queues import dead_letter_topics
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
 from logcluster.core.metadata.image import MetadataImage
@@ -122,7 +123,7 @@ class AutomaticTopics:
             self._is_at_work = False
 
     async def _make(self, caller: Caller, names: list[str]) -> None:
-        request = CreateTopics(topics=tuple(NewTopic(name=name, partitions=self._partitions) for name in names))
+        request = CreateTopics(topics=tuple(map(self._new_topic, names)))
         try:
             for name in names:
                 check_not_standby(self._image(), name)
@@ -133,6 +134,11 @@ class AutomaticTopics:
         for result in results:
             if result.error is not None and not isinstance(result.error, TopicAlreadyExists):
                 self._log_rejection(result.name, result.error)
+
+    def _new_topic(self, name: str) -> NewTopic:
+        """A reader of dead letters can ask for their topic before the first of them has created it."""
+        config = dead_letter_topics.TOPIC_CONFIG if self._image().is_dead_letter_topic(name) else {}
+        return NewTopic(name=name, partitions=self._partitions, config=config)
 
     def _log_rejection(self, name: str, error: LogClusterError) -> None:
         """Say why there is no topic; the client learns only that there is none."""

@@ -46,6 +46,7 @@ from logcluster.model.errors import CoordinatorNotAvailable, UnsupportedVersion
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.limits import DELETED_TOPIC_IDS_REMEMBERED_MAX
+from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 
 _NO_CONFIG: Final[Mapping[str, str]] = {}
@@ -115,6 +116,11 @@ class MetadataImage:
     def settings_of(self, node_id: int | None) -> Mapping[str, str]:
         """Return the overrides of one node, or the cluster-wide values for None."""
         return self.node_settings.get(node_id, _NO_CONFIG)
+
+    def is_dead_letter_topic(self, name: str) -> bool:
+        """Whether a topic of this name takes the dead letters of some group, by default or by its settings."""
+        named = (config.get("queue.dead.letter.topic") for config in self.group_configs.values())
+        return name.startswith(DEAD_LETTER_TOPICS) or name in named
 
     def group_config(self, group: str) -> Mapping[str, str]:
         """What differs from the defaults in the settings of a group, be there one or not."""

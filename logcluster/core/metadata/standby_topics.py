@@ -11,7 +11,6 @@ from logcluster.core.metadata.topic_config import HANDOVER_KEY, STANDBY_SOURCE_K
 from logcluster.model.errors import InvalidRequest, PreconditionFailed, TopicReadOnly
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC, is_internal
-from logcluster.model.names import DEAD_LETTER_TOPICS
 
 PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
 STALE: Final = ".stale"
@@ -90,8 +89,7 @@ def check_not_demoted(image: MetadataImage, name: str, config: Mapping[str, str]
         if handover.is_following or not handover.selects(name) or is_internal(name) or config.get(STANDBY_SOURCE_KEY):
             continue
         # The queues that have stayed here still need somewhere to put their dead letters.
-        letter_topics = (group.get("queue.dead.letter.topic") for group in image.group_configs.values())
-        if not name.startswith(DEAD_LETTER_TOPICS) and name not in letter_topics:
+        if not image.is_dead_letter_topic(name):
             raise not_created_error(name, cluster_id)
 
 
