@@ -21,6 +21,7 @@ MESSAGE_SIZE_BYTES_DEFAULT: Final = 1 * MIB
 DECOMPRESSED_BATCH_SIZE_BYTES_MAX: Final = 64 * MIB
 """A batch that would grow beyond this is refused before it is fully decompressed."""
 RECORDS_PER_BATCH_MAX: Final = 1_000_000
+HEADERS_PER_BATCH_MAX: Final = 1_000_000
 HEADERS_PER_RECORD_MAX: Final = 1_000
 
 # Remote calls.

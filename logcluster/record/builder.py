@@ -18,8 +18,13 @@ from aiokafka.record.default_records import DefaultRecordBatchBuilder
 
 from logcluster.model.errors import InvalidRecord, InvalidTimestamp, MessageTooLarge
 from logcluster.model.invariants import InvariantViolation
-from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, RECORDS_PER_BATCH_MAX
-from logcluster.record.compression import Buffer, Compression, compress
+from logcluster.model.limits import (
+    BATCH_SIZE_BYTES_MAX,
+    DECOMPRESSED_BATCH_SIZE_BYTES_MAX,
+    HEADERS_PER_RECORD_MAX,
+    RECORDS_PER_BATCH_MAX,
+)
+from logcluster.record.compression import Buffer, Compression, compress, compress_whole
 from logcluster.record.header import HEADER_SIZE_BYTES, MAGIC, TRANSACTIONAL_FLAG, seal_parts
 from logcluster.record.values import encode_values, record_overhead
 
@@ -37,11 +42,15 @@ class BatchBuilder:
     Args:
         compression: applied by `build`.
         size_bytes_max: the limit before compression, including the header. The first record may exceed it.
+        is_copy: the records have been accepted before, perhaps compressed. A first record that exceeds the largest
+            batch is then compressed, and refused only if that is not enough.
     """
 
     __slots__ = (
         "_append",
         "_base_timestamp_ms",
+        "_compressed",
+        "_is_copy",
         "_max_timestamp_ms",
         "_parts",
         "_parts_size_bytes",
@@ -53,7 +62,10 @@ class BatchBuilder:
         "size_bytes_max",
     )
 
-    def __init__(self, *, compression: Compression, size_bytes_max: int) -> None:
+    def __init__(self, *, compression: Compression, size_bytes_max: int, is_copy: bool = False) -> None:
+        self._is_copy = is_copy
+        self._compressed = b""
+        """The only record, if it fits only in this form."""
         self.compression = compression
         self.size_bytes_max = size_bytes_max
         self.record_count = 0
@@ -139,6 +151,13 @@ class BatchBuilder:
         """The first record is allowed beyond `size_bytes_max`, so the hard bound is checked here."""
         size_bytes = HEADER_SIZE_BYTES + self._size_in_bytes(0, timestamp_ms, key, value, headers)
         if size_bytes > BATCH_SIZE_BYTES_MAX:
+            if self._is_copy and size_bytes - HEADER_SIZE_BYTES <= DECOMPRESSED_BATCH_SIZE_BYTES_MAX:
+                alone = DefaultRecordBatchBuilder(MAGIC, Compression.NONE, 0, -1, -1, -1, size_bytes)
+                alone.append(0, timestamp_ms, key, value, headers)
+                compressed = compress_whole(memoryview(alone.build())[HEADER_SIZE_BYTES:])
+                if HEADER_SIZE_BYTES + len(compressed) <= BATCH_SIZE_BYTES_MAX:
+                    self._compressed = compressed
+                    return
             raise MessageTooLarge(
                 f"a record of {size_bytes} bytes exceeds the maximum batch size of {BATCH_SIZE_BYTES_MAX} bytes",
                 size_bytes=size_bytes,
@@ -208,7 +227,10 @@ class BatchBuilder:
         producer = (producer_id, producer_epoch, base_sequence)
         with memoryview(self._run or b"") as run, run[self._run_start :] as rest:
             records: tuple[Buffer, ...] = (*self._parts, rest)
-            if self.compression is not Compression.NONE:
+            if self._compressed:
+                records = (self._compressed,)
+                attributes |= Compression.ZSTD
+            elif self.compression is not Compression.NONE:
                 plain = b"".join(records)
                 compressed = compress(self.compression, plain)
                 is_smaller = len(compressed) < len(plain)
@@ -225,14 +247,15 @@ def build_batch(
     producer_epoch: int = -1,
     base_sequence: int = -1,
     is_transactional: bool = False,
+    is_copy: bool = False,
 ) -> bytes:
-    """Build one batch of all `records`.
+    """Build one batch of all `records`. See `BatchBuilder` for `is_copy`.
 
     Raises:
         MessageTooLarge: they do not fit into the largest batch.
         InvalidRecord, InvalidTimestamp: as `BatchBuilder.append`.
     """
-    builder = BatchBuilder(compression=compression, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+    builder = BatchBuilder(compression=compression, size_bytes_max=BATCH_SIZE_BYTES_MAX, is_copy=is_copy)
     for timestamp_ms, key, value, headers in records:
         if not builder.append(timestamp_ms, key, value, headers):
             raise MessageTooLarge("the records do not fit into one batch", record_count=builder.record_count)

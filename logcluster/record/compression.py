@@ -39,6 +39,8 @@ _GZIP_WINDOW_BITS: Final = 31
 """zlib's way to say: 32 KiB window, gzip header and trailer."""
 _ZSTD_WINDOW_SIZE_BYTES_MAX: Final = 1 << 27
 """What level 22 uses; a frame that asks for more is refused."""
+_WHOLE_WINDOW_BITS: Final = 26
+"""Covers the largest decompressed batch."""
 _FIRST_GUESS_RATIO: Final = 8
 _CONTEXTS_KEPT_MAX: Final = 8
 _SCRATCH_SIZE_BYTES: Final = 256 * 1024
@@ -111,6 +113,14 @@ def compress(codec: Compression, payload: Buffer) -> bytes:
             return _compress_snappy(payload)
         case Compression.GZIP:
             return zlib.compress(payload, _GZIP_LEVEL, _GZIP_WINDOW_BITS)
+
+
+def compress_whole(payload: Buffer, *, level: int = _ZSTD_LEVEL) -> bytes:
+    """Compress with zstd, finding repetitions at any distance as the producer of these records may have done."""
+    parameters = zstandard.ZstdCompressionParameters.from_level(
+        level, window_log=_WHOLE_WINDOW_BITS, enable_ldm=True, write_content_size=True
+    )
+    return zstandard.ZstdCompressor(compression_params=parameters).compress(payload)
 
 
 def decompress(codec: Compression, payload: Buffer, *, size_bytes_max: int) -> bytes:

@@ -42,6 +42,7 @@ __all__ = [
     "TimestampType",
     "check_crc",
     "crc32c",
+    "has_valid_crc",
     "iterate_headers",
     "mark_transactional",
     "read_header",
@@ -199,6 +200,11 @@ def check_crc(data: Buffer, position: int, header: BatchHeader) -> bool:
     if header.size_bytes <= COPIED_SIZE_BYTES_MAX and type(data) is bytes:
         return crc_of(data[position + ATTRIBUTES_POSITION : end]) == header.crc
     return crc32c(memoryview(data)[position + ATTRIBUTES_POSITION : end]) == header.crc
+
+
+def has_valid_crc(data: bytes) -> bool:
+    """As `check_crc`, for exactly one batch of any size."""
+    return data[MAGIC_POSITION + 1 : ATTRIBUTES_POSITION] == _CRC.pack(crc32c(memoryview(data)[ATTRIBUTES_POSITION:]))
 
 
 def iterate_headers(data: Buffer, position: int = 0) -> Iterator[tuple[int, BatchHeader]]:

@@ -10,13 +10,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from logcluster.model.errors import InvalidRecord
+from logcluster.model.limits import HEADERS_PER_BATCH_MAX
 from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.record.steps import DecodedRecord
 from logcluster.record.varint import read_varint
 
 _HEADER_SIZE_BYTES_MIN: Final = 2
-_HEADERS_PER_BATCH_MAX: Final = 1_000_000
-HEADER_FLOOD_SIZE_BYTES_MIN: Final = _HEADERS_PER_BATCH_MAX * _HEADER_SIZE_BYTES_MIN
+HEADER_FLOOD_SIZE_BYTES_MIN: Final = HEADERS_PER_BATCH_MAX * _HEADER_SIZE_BYTES_MIN
 """Records smaller than this cannot hold more headers than a batch may."""
 
 
@@ -33,7 +33,7 @@ def refuse_header_flood(data: bytes | memoryview) -> None:
                 return
             if length > HEADER_FLOOD_SIZE_BYTES_MIN:
                 header_count = _read_header_count(data, position)
-                if header_count > _HEADERS_PER_BATCH_MAX:
+                if header_count > HEADERS_PER_BATCH_MAX:
                     raise InvalidRecord("a record has too many headers", header_count=header_count)
             position += length
     except (IndexError, ValueError):
@@ -57,7 +57,7 @@ def list_bounded(reader: Iterable[DecodedRecord]) -> list[DecodedRecord]:
     header_count = 0
     for record in reader:
         header_count += len(record.headers)
-        if header_count > _HEADERS_PER_BATCH_MAX:
-            raise InvalidRecord("a batch has too many headers", header_count_max=_HEADERS_PER_BATCH_MAX)
+        if header_count > HEADERS_PER_BATCH_MAX:
+            raise InvalidRecord("a batch has too many headers", header_count_max=HEADERS_PER_BATCH_MAX)
         records.append(record)
     return records

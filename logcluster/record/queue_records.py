@@ -14,9 +14,9 @@ from zlib import crc32
 
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.header_names import NOT_BEFORE_HEADER
-from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX
-from logcluster.record.batch import open_records
-from logcluster.record.compression import Compression, decompress
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DECOMPRESSED_BATCH_SIZE_BYTES_MAX, RECORDS_PER_BATCH_MAX
+from logcluster.record.batch import decode_records, open_records, read_all
+from logcluster.record.compression import Compression, compress_whole, decompress
 from logcluster.record.expiry import expiry_of_raw, may_expire, time_of_raw
 from logcluster.record.header import (
     APPEND_TIME_FLAG,
@@ -24,10 +24,12 @@ from logcluster.record.header import (
     CODEC_MASK,
     HEADER_SIZE_BYTES,
     BatchHeader,
+    has_valid_crc,
+    seal,
     seal_records,
 )
 from logcluster.record.priority import priorities_of_raw
-from logcluster.record.steps import READER_ERRORS, raise_corrupt
+from logcluster.record.steps import READER_ERRORS, DecodedRecord, raise_corrupt
 from logcluster.record.varint import read_varint
 
 _NOT_BEFORE: Final = NOT_BEFORE_HEADER.encode()
@@ -133,7 +135,10 @@ def timestamps_of(cut: CutBatch) -> list[int]:
 
 
 def join_records(cut: CutBatch, offsets: Sequence[int]) -> bytes:
-    """One uncompressed batch of some records of a cut one; `offsets` ascend and are all in it."""
+    """One uncompressed batch of some records of a cut one; `offsets` ascend and are all in it.
+
+    It can exceed the largest valid batch. Read it with `decode_joined`, or give clients `join_compressed` instead.
+    """
     header, known, records = cut.header, cut.offsets, cut.records
     if type(known) is range:
         base_offset = known.start
@@ -141,3 +146,18 @@ def join_records(cut: CutBatch, offsets: Sequence[int]) -> bytes:
     else:
         chosen = [records[bisect_left(known, offset)] for offset in offsets]
     return seal_records(header, chosen)
+
+
+def join_compressed(cut: CutBatch, offsets: Sequence[int]) -> bytes:
+    """As `join_records`, for records that are too large without compression."""
+    header = cut.header._replace(attributes=cut.header.attributes | Compression.ZSTD, record_count=len(offsets))
+    return seal(header, compress_whole(memoryview(join_records(cut, offsets))[HEADER_SIZE_BYTES:]))
+
+
+def decode_joined(data: bytes, *, check_crc: bool = True) -> list[DecodedRecord]:
+    """Decode a stored batch, or a result of `join_records` of any size. Raises what `decode_records` raises."""
+    if len(data) <= BATCH_SIZE_BYTES_MAX:
+        return decode_records(data, check_crc=check_crc)
+    if check_crc and not has_valid_crc(data):
+        raise CorruptMessage("the batch has an invalid checksum")
+    return read_all(data, RECORDS_PER_BATCH_MAX)

@@ -6,16 +6,22 @@ Offsets and timestamps are relative to the batch's base values, which the header
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from logcluster.model.errors import CorruptMessage
-from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX
-from logcluster.record.compression import Buffer, Compression, compress, decompress
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DECOMPRESSED_BATCH_SIZE_BYTES_MAX
+from logcluster.record.compression import Buffer, Compression, compress, compress_whole, decompress
 from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
 from logcluster.record.varint import read_varint
+
+_PAYLOAD_SIZE_BYTES_MAX: Final = BATCH_SIZE_BYTES_MAX - HEADER_SIZE_BYTES
+_FALLBACK_LEVELS: Final = (3, 19)
 
 
 def select_records(data: Buffer, header: BatchHeader, is_kept: Sequence[int]) -> bytes:
     """The batch `data` with only those of its records for which `is_kept` holds; perhaps with none.
+
+    If the remaining records cannot be compressed to a valid size, the batch is returned unchanged.
 
     Raises:
         CorruptMessage: the batch does not hold as many whole records.
@@ -34,6 +40,14 @@ def select_records(data: Buffer, header: BatchHeader, is_kept: Sequence[int]) ->
     payload = b"".join(parts)
     if codec is not Compression.NONE:
         compressed = compress(codec, payload)
+        if min(len(compressed), len(payload)) > _PAYLOAD_SIZE_BYTES_MAX:
+            # The producer compressed better, and every reader would take a larger batch for corruption.
+            for level in _FALLBACK_LEVELS:
+                if len(compressed := compress_whole(payload, level=level)) <= _PAYLOAD_SIZE_BYTES_MAX:
+                    return seal(
+                        header._replace(attributes=plain | Compression.ZSTD, record_count=len(parts)), compressed
+                    )
+            return bytes(data)
         if len(compressed) < len(payload):
             return seal(header._replace(record_count=len(parts)), compressed)
     return seal(header._replace(attributes=plain, record_count=len(parts)), payload)

@@ -17,7 +17,12 @@ from aiokafka.errors import CorruptRecordException
 from aiokafka.record.default_records import DefaultRecordBatch
 
 from logcluster.model.errors import CorruptMessage, InvalidRecord, MessageTooLarge
-from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, KIB
+from logcluster.model.limits import (
+    DECOMPRESSED_BATCH_SIZE_BYTES_MAX,
+    HEADERS_PER_BATCH_MAX,
+    HEADERS_PER_RECORD_MAX,
+    KIB,
+)
 from logcluster.model.steps import STEP_COST_MAX, Steps
 from logcluster.record.compression import Compression, Concatenated, compress, decompress
 from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
@@ -304,6 +309,7 @@ def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Steps
     Raises:
         CorruptMessage: the records are not `record_count` whole ones and nothing more.
         InvalidRecord: the records' offsets do not run from 0 to n-1, or a record has too many headers.
+        MessageTooLarge: the batch has too many headers.
     """
     cost = 0
     for part_cost in _check_parts(records, keys):
@@ -323,6 +329,7 @@ def _check_parts(records: BatchRecords, keys: KeyWatch | None) -> Iterator[int]:
         found = records.check_run(count, keys)
         count += found
         yield found
+    header_total = 0
     while count < last_count and records.size_bytes:
         window = records.guess_window(last_count - count)
         reader = records.read(window)
@@ -339,6 +346,11 @@ def _check_parts(records: BatchRecords, keys: KeyWatch | None) -> Iterator[int]:
             assert exact is not None
             window = exact
             found, header_count, times = _check_exactly(records, window, base_offset + count, keys)
+        header_total += header_count
+        if header_total > HEADERS_PER_BATCH_MAX:  # consumers would refuse the batch
+            raise MessageTooLarge(
+                f"a batch has more than {HEADERS_PER_BATCH_MAX} headers", hint="lower the producer's batch size"
+            )
         records.times = times
         count += found
         yield found + header_count + (window.end - window.start) // KIB

@@ -37,9 +37,9 @@ from logcluster.model.limits import (
 )
 from logcluster.model.queues import LateDelete, LeaseCounts, LeaseOutcome
 from logcluster.model.routing.messages import Message
-from logcluster.record.batch import decode_records
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
+from logcluster.record.queue_records import decode_joined
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb, leases_pb2_grpc
@@ -382,7 +382,7 @@ def _name(queue: LeasedQueue, partition: int) -> pb.LedPartition:
 
 
 def _decode(partition: int, leased: pb.LeasedBatches) -> list[LeasedRecord]:
-    records = [record for batch in leased.batches for record in decode_records(batch, check_crc=False)]
+    records = [record for batch in leased.batches for record in decode_joined(batch, check_crc=False)]
     receipts, until_ms, new = leased.receipts or [""] * len(records), leased.until_ms, tuple.__new__
     return [
         new(

@@ -18,6 +18,7 @@ from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.metadata.group_config import dead_letter_topic
 from logcluster.core.queues.queue_partition import QueuePartitionState
+from logcluster.model import limits
 from logcluster.model.errors import (
     InvalidProducerEpoch,
     LogClusterError,
@@ -28,11 +29,11 @@ from logcluster.model.errors import (
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 from logcluster.model.queues import DeadLetterBatch, QueuePartitionKey, QueueRecordState
-from logcluster.record.batch import decode_records
 from logcluster.record.builder import Record, build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.expiry import expiry_of
+from logcluster.record.queue_records import decode_joined
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -107,10 +108,13 @@ class DeadLetterCopier:
         target, count = self._too_small, self._core.postponed_count
         if target is None or not count:
             return None
+        remedy = f"raise max.message.bytes of topic {target.topic!r}"
+        if target.size_bytes_max >= limits.BATCH_SIZE_BYTES_MAX:
+            remedy = "deliver them again with `logcluster queue retry`"
         return MessageTooLarge(
             f"max.message.bytes={target.size_bytes_max} of topic {target.topic!r} is too small for {count} of the "
             "waiting records",
-            hint=f"raise max.message.bytes of topic {target.topic!r}, or remove them with `logcluster queue drop`",
+            hint=f"{remedy}, or remove them with `logcluster queue drop`",
         )
 
     def retry_postponed(self) -> None:
@@ -235,7 +239,7 @@ class DeadLetterCopier:
         offset = sizes[0][0]
         try:
             letters = await self._letters([states[offset]])
-            batch = await self._disk.run(lambda: build_batch(letters, compression=Compression.LZ4))
+            batch = await self._disk.run(lambda: build_batch(letters, compression=Compression.LZ4, is_copy=True))
             if len(batch) > target.size_bytes_max:
                 raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=target.size_bytes_max)
         except MessageTooLarge as error:
@@ -282,6 +286,7 @@ class DeadLetterCopier:
                 producer_id=batch.producer_id,
                 producer_epoch=batch.producer_epoch,
                 base_sequence=batch.base_sequence,
+                is_copy=True,
             )
         )
         if not self._may_go_on():
@@ -356,4 +361,4 @@ def _batch(target: DeadLetterTarget, producer_id: int) -> DeadLetterBatch:
 
 
 def _decode(portions: Sequence[Portion]) -> dict[int, DecodedRecord]:
-    return {record.offset: record for portion in portions for record in decode_records(portion.encode())}
+    return {record.offset: record for portion in portions for record in decode_joined(portion.encode())}

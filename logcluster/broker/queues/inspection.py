@@ -25,6 +25,7 @@ from logcluster.model.errors import LogClusterError, QueueNotFound, RequestTimed
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT, BATCH_SIZE_BYTES_MAX
 from logcluster.model.queues import QueueOrder, QueueStall
+from logcluster.record.queue_records import timestamps_of
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.scope import TaskScope
 
@@ -128,8 +129,11 @@ class QueueInspector:
                 portions = await queue.reader.scan(offset, 1, lambda _: True)
         except (TimeoutError, *STORE_ERRORS):
             return 0
-        records = await self._unpack(portions, 2 * BATCH_SIZE_BYTES_MAX)
-        return records[0].timestamp if records else 0
+        if not portions:
+            return 0
+        cut = portions[0].batch.cut
+        record = cut.records[cut.offsets.index(portions[0].offsets[0])]
+        return timestamps_of(cut._replace(records=[record]))[0]
 
     async def peek(
         self, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int
@@ -224,7 +228,7 @@ class QueueInspector:
         """Raises MessageTooLarge: the first record fits no answer."""
         if not portions:
             return []
-        data = b"".join([portion.encode() for portion in portions])
+        data = b"".join([portion.encode_within(BATCH_SIZE_BYTES_MAX) for portion in portions])
         room = ResponseSpace(size_bytes_max, size_bytes_max, size_bytes_max)
         return (await self._unpacker.unpack(data, portions[0].offsets[0], room)).records
 

@@ -9,9 +9,9 @@ from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.deliveries import Refusal
 from logcluster.core.queues.queue_partition import QueuePartitionState
-from logcluster.record.batch import decode_records
 from logcluster.record.dead_letters import content_checksum
 from logcluster.record.priority import priority_of
+from logcluster.record.queue_records import decode_joined
 
 
 async def requeue(
@@ -52,7 +52,7 @@ def _identify(portions: Sequence[Portion]) -> dict[int, tuple[int, int | None, i
     found = {}
     for portion in portions:
         cut = portion.batch.cut
-        for record in decode_records(portion.encode()):
+        for record in decode_joined(portion.encode()):
             key_hash = cut.key_hashes[bisect_left(cut.offsets, record.offset)]
             found[record.offset] = content_checksum(record.key, record.value), key_hash, priority_of(record.headers)
     return found

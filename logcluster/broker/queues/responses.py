@@ -15,6 +15,7 @@ from logcluster.broker.queues.window import Portion
 from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
 from logcluster.core.queues.deliveries import Acquired, Delivery
 from logcluster.model.errors import LogClusterError, MessageTooLarge
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
 from logcluster.record.steps import DecodedRecord
 
@@ -135,10 +136,15 @@ def _encode(
     size_bytes = 0
     for portion in portions:
         batch = portion.encode()
-        while not batches and len(batch) > first_size_bytes_max:
-            if len(portion.offsets) == 1:
+        if not batches and len(batch) > (room_bytes := min(first_size_bytes_max, BATCH_SIZE_BYTES_MAX)):
+            while len(batch) > room_bytes and len(portion.offsets) > 1:
+                portion = portion._replace(offsets=portion.offsets[: len(portion.offsets) // 2])
+                batch = portion.encode()
+            if len(batch) > room_bytes:
                 if not is_first:
                     raise NoRoomLeft
+                batch = portion.encode_within(room_bytes)
+            if len(batch) > first_size_bytes_max:
                 raise MessageTooLarge(
                     f"the record at offset {portion.offsets[0]} needs {len(batch)} bytes, which exceeds the maximum "
                     "response size",
@@ -146,12 +152,8 @@ def _encode(
                     offset=portion.offsets[0],
                     size_bytes=len(batch),
                 )
-            rest_offset = portion.offsets[len(portion.offsets) // 2]
-            portion = portion._replace(offsets=portion.offsets[: len(portion.offsets) // 2])
-            batch = portion.encode()
-            if len(batch) <= first_size_bytes_max:
-                return batch, rest_offset
-        if batches and size_bytes + len(batch) > size_bytes_max:
+            return batch, portion.offsets[-1] + 1
+        if batches and len(batch) > min(size_bytes_max - size_bytes, BATCH_SIZE_BYTES_MAX):
             return b"".join(batches), portion.offsets[0]
         batches.append(batch)
         size_bytes += len(batch)

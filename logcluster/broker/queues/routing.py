@@ -17,11 +17,11 @@ from logcluster.broker.queues.environment import Environment, Letters, Receipts,
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.ended_records import EndedRecords
-from logcluster.model.errors import InvalidConfig, LogClusterError, RequestTimedOut
+from logcluster.model.errors import InvalidConfig, InvalidRecord, LogClusterError, MessageTooLarge, RequestTimedOut
 from logcluster.model.limits import MIB
 from logcluster.model.queues import EndReason, QueuePartitionKey
 from logcluster.model.routing.messages import DeadLetterReason, Message, as_repeat
-from logcluster.record.batch import decode_records
+from logcluster.record.queue_records import decode_joined
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.wakeups import Signal
 
@@ -90,6 +90,8 @@ class RoutingTask:
         self._reported: LogClusterError | None = None
         self._called_ms: int | None = None
         self._attempts: dict[str, _Attempts] = {}
+        self._unfit: dict[str, dict[int, int]] = {}
+        """By target and offset, when the target last refused a letter for its size or content."""
         self._woken = Signal()
         environment.scope.spawn(self._run(), name=f"route-{queue.partition}")
 
@@ -138,6 +140,7 @@ class RoutingTask:
         self._attempts = {
             name: one for name, one in self._attempts.items() if name in backlogs or one.sent_ms is not None
         }
+        self._unfit = {name: unfit for name, unfit in self._unfit.items() if name in backlogs}
         error = self._failure or next((one.failure for one in self._attempts.values() if one.failure), None)
         before, self._reported = self._reported, error
         group, partition = self._queue.group, self._partition
@@ -197,7 +200,12 @@ class RoutingTask:
             await self._send(target, list(batch), list(batch.values()), is_awaited=True)
 
     async def _catch_up(self, target: str, count_max: int) -> None:
-        offsets, letters = await self._letters(self._ended.to_route(count_max, target))
+        unfit = self._unfit.get(target, {})
+        reasons = self._ended.to_route(count_max + len(unfit), target)
+        # Letters that may never fit let the others pass, and are then tried one by one.
+        chosen = [offset for offset in reasons if offset not in unfit][:count_max]
+        chosen = chosen or sorted(reasons, key=unfit.__getitem__)[:1]
+        offsets, letters = await self._letters({offset: reasons[offset] for offset in chosen})
         if letters:
             await self._send(target, offsets, await self._router.remake(self._queue.topic_id, letters))
 
@@ -224,6 +232,11 @@ class RoutingTask:
         doubtful = [offset for offset, error in errors.items() if error is not None and not error.definite]
         self._ended.maybe_routed.update(filter(self._ended.routes.__contains__, doubtful))
         self._ended.settle_copies(target, stored)
+        for offset, error in errors.items():
+            if isinstance(error, MessageTooLarge | InvalidRecord):
+                self._unfit.setdefault(target, {})[offset] = self._environment.clock.monotonic_ms()
+            elif target in self._unfit:
+                self._unfit[target].pop(offset, None)
         attempts.sent_ms, attempts.failure = None, next(filter(None, errors.values()), None)
         if attempts.failure is None:
             del self._attempts[target]
@@ -268,5 +281,5 @@ def _decode(portions: Sequence[Portion]) -> dict[int, Message]:
     return {
         record.offset: Message(record.key, record.value or b"", record.headers)
         for portion in portions
-        for record in decode_records(portion.encode())
+        for record in decode_joined(portion.encode())
     }

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.reading import StoredBatch
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
-from logcluster.record.queue_records import CutBatch, join_records
+from logcluster.record.queue_records import CutBatch, join_compressed, join_records
 
 WINDOW_SIZE_BYTES_MAX: Final = 16 * MIB
 """Of one queue in one partition."""
@@ -51,10 +51,17 @@ class Portion(NamedTuple):
     offsets: Sequence[int]
 
     def encode(self) -> bytes:
-        """One batch with these records alone; the stored one, if that is what it is."""
+        """One batch with these records alone: the stored one, or a result of `join_records`."""
         if len(self.offsets) == len(self.batch.cut.offsets):
             return self.batch.data
         return join_records(self.batch.cut, self.offsets)
+
+    def encode_within(self, size_bytes_max: int) -> bytes:
+        """As `encode`, but records that were stored compressed are compressed again if they exceed this size."""
+        data = self.encode()
+        if len(data) > max(size_bytes_max, len(self.batch.data)):
+            return join_compressed(self.batch.cut, self.offsets)
+        return data
 
     def sizes(self) -> list[tuple[int, int]]:
         """Offset and size in bytes of each, uncompressed."""

@@ -120,20 +120,20 @@ class DeadLetterRouter:
         """See `Router.forward`."""
         queue = await self._source(topic_id)
         found = self._catalog.view.queue(queue.virtual_host, target)
-        return None if found is None else await self._forward(queue, found, messages)
+        return None if found is None else await self._forward(found, messages)
 
-    async def _forward(self, queue: NamedQueue, target: NamedQueue, messages: Sequence[Message]) -> Receipts:
+    async def _forward(self, target: NamedQueue, messages: Sequence[Message]) -> Receipts:
         confirmations = []
         for message in messages:
             await self._turns.begin(COPY_COST)
             confirmations.append(self._publish(target, _KeptLetter(*message) if _passes_on(target) else message))
-        return partial(self._receipts, queue, target, messages if _passes_on(target) else (), confirmations)
+        return partial(self._receipts, target, messages if _passes_on(target) else (), confirmations)
 
     async def _receipts(
-        self, queue: NamedQueue, target: NamedQueue, kept: Sequence[Message], confirmations: Sequence[Confirmation]
+        self, target: NamedQueue, kept: Sequence[Message], confirmations: Sequence[Confirmation]
     ) -> list[LogClusterError | None]:
         await asyncio.wait(dict.fromkeys(confirmations))
-        errors = [self._obstacle(queue, target, confirmation) for confirmation in confirmations]
+        errors = [_obstacle(target, confirmation) for confirmation in confirmations]
         passed: list[tuple[int, Receipts]] = []
         for index, message in enumerate(kept):
             if target.owner is None and isinstance(error := confirmations[index].result(), QueueFull):
@@ -142,7 +142,7 @@ class DeadLetterRouter:
                     errors[index] = error
                     continue
                 letter, next_targets = self._address(target, message, "maxlen")
-                passed += [(index, await self._forward(target, one, [letter])) for one in next_targets]
+                passed += [(index, await self._forward(one, [letter])) for one in next_targets]
         for index, receipts in passed:
             errors[index] = (await receipts())[0] or errors[index]
         return errors
@@ -192,16 +192,8 @@ class DeadLetterRouter:
         self._is_draining = False
 
     def _count_loss(self, queue: NamedQueue, target: NamedQueue, confirmation: Confirmation) -> None:
-        if self._obstacle(queue, target, confirmation) is not None:
-            self._drop(queue, "refused")
-
-    def _obstacle(self, queue: NamedQueue, target: NamedQueue, confirmation: Confirmation) -> LogClusterError | None:
-        """Return the error of a resolved confirmation, if publishing the copy again can help."""
-        error = confirmation.result()
-        if isinstance(error, MessageTooLarge | InvalidRecord):
-            self._drop(queue, "too_large")
-            return None
-        return None if _passes_on(target) and isinstance(error, QueueFull) else error
+        if (error := _obstacle(target, confirmation)) is not None:
+            self._drop(queue, "too_large" if isinstance(error, MessageTooLarge | InvalidRecord) else "refused")
 
     def _address(
         self, queue: NamedQueue, message: Message, reason: DeadLetterReason
@@ -236,6 +228,12 @@ class DeadLetterRouter:
                 exchange=queue.options.dead_letter_exchange,
                 cause=cause,
             )
+
+
+def _obstacle(target: NamedQueue, confirmation: Confirmation) -> LogClusterError | None:
+    """Return the error of a resolved confirmation, unless the target passes the copy on."""
+    error = confirmation.result()
+    return None if _passes_on(target) and isinstance(error, QueueFull) else error
 
 
 def _passes_on(queue: NamedQueue) -> bool:

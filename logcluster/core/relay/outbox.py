@@ -98,7 +98,7 @@ class Batch(Generic[Ticket]):
     def __init__(self, ticket: Ticket, created_ms: int, size_bytes_max: int) -> None:
         self.ticket = ticket
         self.created_ms = created_ms
-        self.builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=size_bytes_max)
+        self.builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=size_bytes_max, is_copy=True)
         self.size_bytes = 0
         self.lone_message: Message | None = None
         self.base_sequence: int | None = None

@@ -262,7 +262,8 @@ def test_flood_of_headers_over_many_records_is_refused() -> None:
         for i in range(record_count)
     ]
     data = wrong_records(b"".join(records), codec=Compression.ZSTD, count=record_count)
-    check_deeply(data)  # each record keeps the rule, and nothing is kept
+    with pytest.raises(MessageTooLarge):
+        check_deeply(data)
     with pytest.raises(InvalidRecord):
         decode_records(data)
 

@@ -1,5 +1,7 @@
 """Dead letters of light and durable queues in a simulated cluster."""
 
+from random import Random
+
 import pytest
 from support.sim.relays import Relays, message
 
@@ -127,7 +129,7 @@ def test_letters_that_can_never_arrive_are_dropped_and_counted(monkeypatch):
         await cluster.declare("full", owner_id=0, max_length=0, overflow="reject-publish")
         await route(cluster, await cluster.declare("a", owner_id=0, dead_letter_exchange="missing"), 1)
         await route(cluster, await cluster.declare("b", owner_id=0, **to("missing")), 1)
-        large = [(message(bytes(BATCH_SIZE_BYTES_MAX)), "rejected")]
+        large = [(message(Random(0).randbytes(BATCH_SIZE_BYTES_MAX)), "rejected")]
         cluster.call(0, router.send, await cluster.declare("c", owner_id=0, **to("durable")), large)
         await cluster.world.sleep_ms(10)
         light = await cluster.declare("d", owner_id=0, max_length=0, **to("full"))

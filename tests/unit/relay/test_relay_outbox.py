@@ -269,7 +269,7 @@ def test_epochs_run_out():
 @pytest.mark.parametrize(
     ("message", "error"),
     [
-        (Message(None, bytes(BATCH_SIZE_BYTES_MAX), []), MessageTooLarge),
+        (Message(None, random.Random(0).randbytes(BATCH_SIZE_BYTES_MAX), []), MessageTooLarge),
         (Message(None, b"", [("name", b"")] * 1_001), InvalidRecord),
     ],
     ids=["size", "headers"],

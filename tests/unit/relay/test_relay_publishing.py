@@ -1,5 +1,7 @@
 """Publishing to durable queues in a simulated cluster."""
 
+from random import Random
+
 import pytest
 from support.sim.relays import Relays, message
 
@@ -102,7 +104,7 @@ def test_the_largest_message_is_stored_and_a_larger_one_fails_alone():
     async def scenario(cluster):
         queue = await cluster.declare("jobs")
         sizes = [1, BODY_SIZE_BYTES_MAX, BATCH_SIZE_BYTES_MAX, 2]
-        confirmations = cluster.publish(other_than(cluster.leader_of(queue)), queue, map(bytes, sizes))
+        confirmations = cluster.publish(other_than(cluster.leader_of(queue)), queue, map(Random(0).randbytes, sizes))
         assert await cluster.outcomes(confirmations) == [None, None, MessageTooLarge, None]
         assert list(map(len, await cluster.log_of(queue))) == [1, BODY_SIZE_BYTES_MAX, 2]
 

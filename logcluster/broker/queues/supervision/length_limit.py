@@ -242,6 +242,7 @@ class LengthLimit:
 def _measure_portions(portions: Sequence[Portion]) -> dict[int, int]:
     found: dict[int, int] = {}
     for portion in portions:
-        data = portion.encode()
+        is_expanded = portion.batch.records_size_bytes > len(portion.batch.data)
+        data = portion.batch.data if is_expanded else portion.encode()  # a part may exceed the largest batch
         found.update(zip(*value_sizes(data, read_header(data)), strict=True))
     return {offset: found[offset] for portion in portions for offset in portion.offsets}

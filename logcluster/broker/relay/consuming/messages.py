@@ -9,10 +9,9 @@ from typing import Final, Generic, TypeAlias, TypeVar
 from logcluster.broker.queues.window import Portion
 from logcluster.model.limits import MIB
 from logcluster.model.routing.messages import Message
-from logcluster.record.batch import decode_records
 from logcluster.record.compression import Compression
 from logcluster.record.header import read_header
-from logcluster.record.queue_records import join_records
+from logcluster.record.queue_records import decode_joined, join_records
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
 
 Operation: TypeAlias = pb.LinkOperation
@@ -78,5 +77,5 @@ def decode_batches(batches: Sequence[bytes]) -> dict[int, Message]:
     return {
         record.offset: new(Message, (record.key, record.value or b"", record.headers))
         for batch in batches
-        for record in decode_records(batch)
+        for record in decode_joined(batch)
     }

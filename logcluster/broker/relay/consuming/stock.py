@@ -194,7 +194,7 @@ class Stock:
             return taken
         rest, kept, size_bytes = taken.counts, {}, 0
         for offset, record_size_bytes in (item for portion in portions for item in portion.sizes()):
-            if size_bytes >= BATCH_SIZE_BYTES_MAX:
+            if size_bytes >= BATCH_SIZE_BYTES_MAX or (kept and record_size_bytes > BATCH_SIZE_BYTES_MAX):
                 probe("relay.consume.round_too_large")
                 await self.settle(rest, GIVE_BACK)
                 break
