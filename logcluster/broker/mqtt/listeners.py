@@ -16,6 +16,7 @@ from logcluster.broker.mqtt.dispatching import Start
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.shares import Shares
+from logcluster.core.metadata.feature_levels import MQTT_ROLLBACK_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.inbox import Delivery, Reader
 from logcluster.core.mqtt.reasons import MqttError, Reason
@@ -172,7 +173,10 @@ class Listeners:
             probe("mqtt.session.fenced")
             link.end(request.handle, taken_over())
         elif isinstance(request, wire.Publish):
-            sessions.publish(session, request.packet_id, request.message, stamp_ms(self._clock), respond)
+            may_store = self.shard.environment.metadata.image.feature_level >= MQTT_ROLLBACK_LEVEL
+            sessions.publish(
+                session, request.packet_id, request.message, stamp_ms(self._clock), respond, stores_checksum=may_store
+            )
         elif isinstance(request, wire.Release):
             code = (
                 Reason.SUCCESS if sessions.release(session, request.packet_id) else Reason.PACKET_IDENTIFIER_NOT_FOUND
@@ -241,7 +245,11 @@ class Listeners:
         self._attach(link, session, reader)
         shared = tuple(one for name, one in session.subscriptions.items() if name.startswith(SHARE_PREFIX))
         response = wire.Response(
-            request.handle, request.number, codes=(int(session.record.was_present),), shared=shared
+            request.handle,
+            request.number,
+            codes=(int(session.record.was_present),),
+            shared=shared,
+            restored=session.restored,
         )
 
         def accept() -> None:

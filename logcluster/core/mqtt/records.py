@@ -29,6 +29,7 @@ SUBSCRIPTION: Final = b"b"
 CURSORS: Final = b"c"
 INBOX: Final = b"d"
 PACKET_ID: Final = b"e"
+"""Its value is a `Mark` below `MQTT_ROLLBACK_LEVEL`."""
 LINE: Final = b"f"
 STAGED: Final = b"g"
 GARBAGE: Final = b"h"
@@ -36,6 +37,8 @@ PRODUCER: Final = b"i"
 """The producer ID and epoch with which a session's connection appends. It needs `MQTT_FENCING_LEVEL`."""
 MAPS: Final = b"j"
 """It needs `MQTT_MAPS_LEVEL`."""
+RESTORED: Final = b"k"
+"""It needs `MQTT_ROLLBACK_LEVEL`."""
 CHUNK: Final = b"x"
 """This kind and the next stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -167,6 +170,18 @@ class RestoreMark(NamedTuple):
     stage: Literal["clearing", "filling", "complete"] = "filling"
 
 
+class PacketIdRecord(NamedTuple):
+    """The checksum of the topic and payload of a QoS 2 message that awaits PUBREL, if it is known."""
+
+    checksum: int | None = None
+
+
+class RestoredRecord(NamedTuple):
+    """Marks a restored session, whose client may hold packet IDs that the source cluster used after the cut."""
+
+    has_reconnected: bool = False
+
+
 class Mark(NamedTuple):
     """The value of a key that only has to exist."""
 
@@ -177,12 +192,13 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     SUBSCRIPTION: Subscription,
     CURSORS: CursorsRecord,
     INBOX: InboxRecord,
-    PACKET_ID: Mark,
+    PACKET_ID: PacketIdRecord,
     LINE: LineRecord,
     STAGED: StagedRecord,
     GARBAGE: Mark,
     PRODUCER: Identity,
     MAPS: MapsRecord,
+    RESTORED: RestoredRecord,
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }

@@ -10,12 +10,21 @@ from collections.abc import Callable
 from functools import partial
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.forwarding import Forwarding, Line, Staged, Waiter
 from logcluster.core.mqtt.inbox import Inbox, InboxHost, Reader
 from logcluster.core.mqtt.reasons import MqttError, Reason
-from logcluster.core.mqtt.records import InboxRecord, LogMessage, Mark, SessionRecord, StagedRecord
+from logcluster.core.mqtt.records import (
+    InboxRecord,
+    LogMessage,
+    Mark,
+    PacketIdRecord,
+    RestoredRecord,
+    SessionRecord,
+    StagedRecord,
+)
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
 from logcluster.core.mqtt.session import Session, SubscriptionIndex
 from logcluster.core.relay.outbox import Identity
@@ -70,6 +79,8 @@ class Sessions:
         self._on_garbage = on_garbage
         self._reroute = reroute
         self._by_id: dict[int, Session] = {}
+        self._checksums: dict[bytes, int | None] = {}
+        """See `PacketIdRecord`, by its key."""
         self._last_id = 0
         self._deadlines: list[tuple[int, int]] = []
 
@@ -89,6 +100,9 @@ class Sessions:
                 session.inbox.sent_end = record.tail
         elif kind == records.PACKET_ID:
             self._by_id[number].packet_ids[int.from_bytes(key[-2:])] = None
+            self._checksums[key] = record.checksum
+        elif kind == records.RESTORED:
+            self._by_id[number].restored = record
         elif kind == records.LINE:
             self.forwarding.restore_line(record)
         elif kind == records.STAGED:
@@ -120,6 +134,7 @@ class Sessions:
         """Free the sessions when the leadership has ended. This object is in cycles, which are rarely collected."""
         self.by_client_id, self._by_id, self.shared, self.orphans = {}, {}, {}, {}
         self.index, self._deadlines = SubscriptionIndex(), []
+        self._checksums.clear()
         self.host.unsaved.clear()
         self.forwarding.discard()
 
@@ -233,6 +248,9 @@ class Sessions:
         if not session.record.expiry_s:
             self.delete(session, wall_ms)
             return
+        if session.restored is not None and not session.restored.has_reconnected:
+            session.restored = RestoredRecord(has_reconnected=True)
+            self._journal.put(records.numbered_key(records.RESTORED, session.id), session.restored)
         if not record.will_delay_s:
             self._publish_will(session, wall_ms)
         self.save(session, session.record)
@@ -256,8 +274,10 @@ class Sessions:
         self._publish_will(session, wall_ms)
         for topic_filter in list(session.subscriptions):
             self._remove_subscription(session, topic_filter)
-        for packet_id in session.packet_ids:
-            journal.delete(records.packet_id_key(session.id, packet_id))
+        for packet_id in list(session.packet_ids):
+            self._forget_packet_id(session, packet_id)
+        if session.restored is not None:
+            journal.delete(records.numbered_key(records.RESTORED, session.id))
         if session.inbox is not None and session.inbox.discard():
             self.garbage[session.id] = None
             journal.put(records.numbered_key(records.GARBAGE, session.id), Mark())
@@ -354,9 +374,20 @@ class Sessions:
 
     # QoS 2 from the client
 
-    def publish(self, session: Session, packet_id: int, message: LogMessage, wall_ms: int, waiter: Waiter) -> None:
-        """Take a QoS 2 message, unless its packet ID is known. The waiter is called when it is in the log."""
-        if packet_id in session.packet_ids:
+    def publish(
+        self,
+        session: Session,
+        packet_id: int,
+        message: LogMessage,
+        wall_ms: int,
+        waiter: Waiter,
+        *,
+        stores_checksum: bool,
+    ) -> None:
+        """Take a QoS 2 message, unless it is a repetition. The waiter is called when it is in the log."""
+        key, checksum = records.packet_id_key(session.id, packet_id), crc32(message.value, crc32(message.key + b"\0"))
+        # Other contents mean that the client has released the ID, and that the shard was rolled back to before that.
+        if packet_id in session.packet_ids and self._checksums[key] in (None, checksum):
             probe("mqtt.publish.repeated")
             staged = session.packet_ids[packet_id]
         elif self.forwarding.size_bytes >= STAGED_BYTES_MAX:
@@ -369,7 +400,8 @@ class Sessions:
                 StagedRecord(message, wall_ms, session.record.client_id, session.id, packet_id)
             )
             session.packet_ids[packet_id] = staged
-            self._journal.put(records.packet_id_key(session.id, packet_id), Mark())
+            self._checksums[key] = checksum
+            self._journal.put(key, PacketIdRecord(checksum) if stores_checksum else Mark())
             self._journal.end()
         if staged is None:
             waiter(None)
@@ -380,10 +412,14 @@ class Sessions:
         """Forget a packet ID, and return whether it was known."""
         if packet_id not in session.packet_ids:
             return False
-        del session.packet_ids[packet_id]
-        self._journal.delete(records.packet_id_key(session.id, packet_id))
+        self._forget_packet_id(session, packet_id)
         self._journal.end()
         return True
+
+    def _forget_packet_id(self, session: Session, packet_id: int) -> None:
+        key = records.packet_id_key(session.id, packet_id)
+        del session.packet_ids[packet_id], self._checksums[key]
+        self._journal.delete(key)
 
     def forwarded(self, line: Line, refusal: MqttError | None) -> None:
         """Finish the sealed batch of a line. The packet IDs of refused messages are free again."""
@@ -394,8 +430,7 @@ class Sessions:
                 continue
             session.packet_ids[packet_id] = None
             if refusal is not None:
-                del session.packet_ids[packet_id]
-                self._journal.delete(records.packet_id_key(session.id, packet_id))
+                self._forget_packet_id(session, packet_id)
         self._journal.end()
         if refusal is None:
             _notify(finished, None)

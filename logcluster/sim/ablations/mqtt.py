@@ -29,7 +29,9 @@ ABLATIONS: Final = (
         source="MQTT 5, section 4.3.3: a PUBLISH with an unreleased packet ID is not delivered again",
         expected=frozenset({"mqtt-stored-twice"}),
         patch=Patch(
-            Edit(Sessions.publish, "self._journal.put(records.packet_id_key(session.id, packet_id), Mark())", "")
+            Edit(
+                Sessions.publish, "self._journal.put(key, PacketIdRecord(checksum) if stores_checksum else Mark())", ""
+            )
         ),
     ),
     _ablation(

@@ -15,6 +15,7 @@ from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.requests import Will
 from logcluster.core.mqtt.sessions import Sessions
 from logcluster.model.errors import BackupRefused, InvalidRequest
+from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.wire.mqtt_records import encode_record
 
@@ -237,13 +238,58 @@ def test_a_staged_mqtt_message_is_restored_exactly_once(tmp_path, monkeypatch, i
 
     async def target(cluster, client):
         await restore_backup(client, folder(tmp_path))
+        await cluster.connect("sender")
+        assert sorted(record.value for record in await cluster.logged()) == [b"old", b"once"]
+        # Both may have released the packet ID after the backup, so even an equal message can be a new one.
         for name, again in (("sender", message), ("busy", Publication(b"u", b"new", 2))):
             device = await cluster.connect(name)
             assert await device.call(device.session.publish, again, 7) is None
-        assert sorted(record.value for record in await cluster.logged()) == [b"new", b"old", b"once"]
+        assert sorted(record.value for record in await cluster.logged()) == [b"new", b"old", b"once", b"once"]
 
     play(source)
     play(target, seed=2)
+
+
+def test_packet_ids_that_a_client_got_after_the_backup_suppress_no_message(backup):
+    async def target(cluster, client):
+        await restore_backup(client, backup)
+        device = await cluster.connect(NAMES[0], held_ids={2})
+        await cluster.world.sleep_ms(500)
+        assert device.payloads == [b"1", b"2", b"3"]
+        await device.close()
+
+        device = await cluster.connect(NAMES[0], held_ids={1})
+        device.acknowledges = False
+        await device.publish("t", b"new", qos=2)
+        await cluster.world.sleep_ms(500)
+        assert device.payloads == [b"new"]
+        await device.close()
+
+        device = await cluster.connect(NAMES[0], held_ids={1})
+        await cluster.wait(lambda: not device.held_ids)
+        await cluster.world.sleep_ms(200)
+        assert device.payloads == [], "an ordinary repetition"
+        await device.close()
+        for name in ("$share/g/t", "busy", *NAMES):
+            await client.admin.mqtt.delete_session(name)
+        await cluster.wait(lambda: records.RESTORED not in cluster.stored_kinds())
+
+    play(target, seed=2)
+
+
+def test_another_message_with_an_unreleased_packet_id_is_stored():
+    """A cluster that starts from a cold copy has missed the PUBREL, and cannot know that."""
+
+    async def script(cluster, _):
+        for payload in (b"old", b"old", b"new", b"new"):
+            device = await cluster.connect("device")
+            assert await device.call(device.session.publish, Publication(b"t", payload, 2), 7) is None
+            await device.close()
+            await cluster.world.sleep_ms(1_500)
+            cluster.call(0, cluster.component(0).host.on_state, TopicPartition(MQTT_SESSIONS_TOPIC, 0), "active")
+        assert [record.value for record in await cluster.logged()] == [b"old", b"new"]
+
+    play(script, brokers=1, partitions=1)
 
 
 def test_mqtt_cursors_and_retained_messages_end_within_a_log_that_is_restored_in_part(tmp_path):

@@ -23,7 +23,9 @@ STORED = [
     (records.INBOX, records.InboxRecord(9, 8, (6, 7), (6,), 5, 4, 3), "9709089206079106050403"),
     (records.PRODUCER, records.Identity(7, 2), "920702"),
     (records.MAPS, records.MapsRecord((("d", ((b"#", "t"),)),)), "919192a1649192c40123a174"),
-    (records.PACKET_ID, records.Mark(), "90"),
+    (records.GARBAGE, records.Mark(), "90"),
+    (records.PACKET_ID, records.PacketIdRecord(7), "9107"),
+    (records.RESTORED, records.RestoredRecord(True), "91c3"),
     (records.LINE, records.LineRecord("mqtt", 1, 2, 3, 4), "95a46d71747401020304"),
     (
         records.STAGED,
@@ -40,6 +42,10 @@ STORED = [
 def test_an_mqtt_record_keeps_its_stored_bytes(kind, record, stored):
     assert encode_record(record).hex() == stored
     assert decode_record(kind, bytes.fromhex(stored)) == record
+
+
+def test_a_packet_id_without_a_checksum_still_opens():
+    assert decode_record(records.PACKET_ID, b"\x90") == records.PacketIdRecord(None)
 
 
 @pytest.mark.parametrize(("key", "value"), [(b"?", b"\x90"), (records.INBOX, b"\x91\xa1x"), (records.CHUNK, b"")])

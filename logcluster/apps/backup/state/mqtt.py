@@ -39,8 +39,9 @@ ReadShard = Callable[[Sequence[bytes]], AsyncIterator[list[Pair]]]
 
 TOPICS: Final = {sections.MQTT_SESSIONS: MQTT_SESSIONS_TOPIC, sections.MQTT_RETAINED: MQTT_RETAINED_TOPIC}
 _COUNTED: Final = {sections.MQTT_SESSIONS: "mqtt_sessions", sections.MQTT_RETAINED: "retained_messages"}
-_OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.PACKET_ID, records.CHUNK)
-_KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind not in (records.GARBAGE, records.PRODUCER))
+_OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.CHUNK)
+_NOT_SAVED: Final = (records.GARBAGE, records.PRODUCER, records.PACKET_ID, records.RESTORED)
+_KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind not in _NOT_SAVED)
 
 
 async def save_mqtt(write_section: WriteSection, shards: Mapping[str, Sequence[ReadShard]]) -> dict[str, int]:
@@ -126,8 +127,8 @@ class ShardTranslation:
                 return None
             case RetainedRecord():
                 return self._retained(record)
-        # A connected client released its packet IDs right after the cut. They would swallow its next messages.
-        return None if key[:1] == records.PACKET_ID and records.number_of(key) in self._connected else record
+        # Older backups have packet IDs. If a client released one after the cut, it would suppress a new message.
+        return None if key[:1] == records.PACKET_ID else record
 
     def _restored(self, topic_id: bytes, partition: int) -> RestoredPartition | None:
         return self._partitions.get(TopicIdPartition(TopicId(topic_id), partition))
