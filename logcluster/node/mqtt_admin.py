@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from logcluster.api.mqtt.admin_service import MqttServicer
 from logcluster.broker.mqtt.admin import MqttAdministration
+from logcluster.broker.mqtt.remapping import RemappingCheck
 from logcluster.broker.requests.mqtt_admin import MqttAdminRequests
 from logcluster.metrics.mqtt_session_sources import MqttSessionSource
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.mqtt_sessions import MqttSessions
+from logcluster.node.schedules import Schedules
 from logcluster.wire.gen.logcluster.v1 import mqtt_pb2_grpc
 
 
@@ -20,6 +22,15 @@ class MqttOperations(Component):
         sessions = context.components.require(MqttSessions)
         self._host = sessions.host
         self._requests = MqttAdminRequests(MqttAdministration(self._host), sessions.requests, access=context.access)
+        schedules = context.components.require(Schedules)
+        remapping = RemappingCheck(
+            self._host.access.environment,
+            context.settings.static.mqtt,
+            schedules.host,
+            schedules.recurring,
+            context.disk,
+        )
+        context.admin.settings_checks.append(remapping.check)
 
     def add_services(self, server: RpcServer) -> None:
         server.add_public(mqtt_pb2_grpc.add_MqttServiceServicer_to_server, MqttServicer(self._requests))

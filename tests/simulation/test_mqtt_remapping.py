@@ -6,11 +6,12 @@ from support.sim.mqtt_sessions import MqttCluster, scenario
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.broker.backup import mqtt_imports
-from logcluster.broker.mqtt import following, log_topics
+from logcluster.broker.mqtt import following, log_topics, remapping
 from logcluster.broker.mqtt.feed import Follower
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.requests import Will
+from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
 
@@ -74,6 +75,42 @@ def test_messages_of_a_former_mqtt_mapping_survive_a_restart_of_all_brokers(monk
         assert await received(cluster) == []
 
     MqttCluster(partitions=1).run(script)
+
+
+@pytest.mark.parametrize("kind", ["delayed record", "recurring schedule", "prepared transaction"])
+def test_a_change_is_refused_while_it_would_strand_a_pending_record(monkeypatch, kind):
+    monkeypatch.setattr(remapping, "SCHEDULES_PER_REQUEST_MAX", 1)
+
+    async def script(cluster):
+        await remap(cluster, "+=old")
+        await subscribe_and_leave(cluster)
+        async with cluster.world.connect(cluster.world.driver) as client:
+            if kind == "delayed record":
+                async with client.producer() as producer:
+                    for key in (b"first", b"t"):
+                        await producer.send("old", b"pending", key=key, partition=1, delay_ms=3_000)
+            elif kind == "recurring schedule":
+                await client.admin.schedules.create("yearly", cron="@yearly", topic="old", key=b"t", value=b"")
+            else:
+                async with client.producer(transactional_id="p") as producer, producer.transaction(prepare=True) as txn:
+                    await txn.send("old", b"pending", key=b"t")
+                    token = await txn.prepare("shop")
+            with pytest.raises(InvalidConfig, match=kind):
+                await client.admin.alter_settings({"mqtt.topics": "t=new,+=old"})
+            with pytest.raises(InvalidConfig, match=kind):
+                await client.admin.alter_settings(unset=["mqtt.topics"])
+            await client.admin.alter_settings({"mqtt.topics": "u=new,+=old"})
+
+            if kind == "delayed record":
+                await cluster.world.sleep_ms(3_500)
+            elif kind == "recurring schedule":
+                await client.admin.schedules.delete("yearly")
+            else:
+                await client.resume(token).commit()
+        await remap(cluster, "t=new")
+        assert await received(cluster) == ([] if kind == "recurring schedule" else [b"pending"])
+
+    MqttCluster().run(script)
 
 
 def depose(cluster, topic=MQTT_SESSIONS_TOPIC):

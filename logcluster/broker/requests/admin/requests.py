@@ -7,7 +7,7 @@ client's next request to the same broker sees the change. Records are deleted by
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -111,6 +111,8 @@ class AdminRequests:
         """Encrypts the secrets of new access keys. Set by the node."""
         self.pauses: PauseDetector | None = None
         """Set by the node."""
+        self.settings_checks: list[Callable[[AlterSettings], Awaitable[None]]] = []
+        """Components add these, to refuse changes because of state that the controller does not have."""
 
     def repeating(self) -> AdminRequests:
         """A copy that retries changes with an unknown outcome, for clients that do not retry them; see `retries`."""
@@ -153,6 +155,9 @@ class AdminRequests:
             if self.pauses.is_recovering():
                 raise late_request(NotController)
             is_late = self.pauses.watch()
+        if isinstance(request, AlterSettings) and not is_forwarded:
+            for check in self.settings_checks:
+                await check(request)
         attempt = partial(self._at_controller, origin or caller, is_forwarded=is_forwarded, is_late=is_late)
         result: AdminResult
         if self._repeats:
