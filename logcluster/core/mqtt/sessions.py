@@ -80,7 +80,7 @@ class Sessions:
         self._reroute = reroute
         self._by_id: dict[int, Session] = {}
         self._checksums: dict[bytes, int | None] = {}
-        """See `PacketIdRecord`, by its key."""
+        """Of the loaded packet IDs, by key. Those that this leader has added cannot be outdated."""
         self._last_id = 0
         self._deadlines: list[tuple[int, int]] = []
 
@@ -387,7 +387,7 @@ class Sessions:
         """Take a QoS 2 message, unless it is a repetition. The waiter is called when it is in the log."""
         key, checksum = records.packet_id_key(session.id, packet_id), crc32(message.value, crc32(message.key + b"\0"))
         # Other contents mean that the client has released the ID, and that the shard was rolled back to before that.
-        if packet_id in session.packet_ids and self._checksums[key] in (None, checksum):
+        if packet_id in session.packet_ids and self._checksums.get(key) in (None, checksum):
             probe("mqtt.publish.repeated")
             staged = session.packet_ids[packet_id]
         elif self.forwarding.size_bytes >= STAGED_BYTES_MAX:
@@ -400,7 +400,7 @@ class Sessions:
                 StagedRecord(message, wall_ms, session.record.client_id, session.id, packet_id)
             )
             session.packet_ids[packet_id] = staged
-            self._checksums[key] = checksum
+            self._checksums.pop(key, None)
             self._journal.put(key, PacketIdRecord(checksum) if stores_checksum else Mark())
             self._journal.end()
         if staged is None:
@@ -418,7 +418,8 @@ class Sessions:
 
     def _forget_packet_id(self, session: Session, packet_id: int) -> None:
         key = records.packet_id_key(session.id, packet_id)
-        del session.packet_ids[packet_id], self._checksums[key]
+        del session.packet_ids[packet_id]
+        self._checksums.pop(key, None)
         self._journal.delete(key)
 
     def forwarded(self, line: Line, refusal: MqttError | None) -> None:
