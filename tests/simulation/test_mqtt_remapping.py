@@ -8,6 +8,7 @@ from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.broker.backup import mqtt_imports
 from logcluster.broker.mqtt import following, log_topics, remapping
 from logcluster.broker.mqtt.feed import Follower
+from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.requests import Will
@@ -211,3 +212,15 @@ async def test_a_will_follows_a_change_of_the_mapping(cluster):
     await remap(cluster, "t=new")
     await device.close(publishes_will=True)
     assert await received(cluster) == [b"offline"]
+
+
+@scenario(partitions=1, topics="t=old")
+async def test_a_qos_2_message_that_is_forwarded_long_after_a_change_is_published(cluster):
+    await subscribe_and_leave(cluster)
+    device = await cluster.connect("device")
+    with cluster.monkeypatch.context() as patch:
+        patch.setattr(LineForwarder, "_forward", lambda self, _: self._environment.clock.sleep_ms(100))
+        outcome = device.call(device.session.publish, Publication(b"t", b"late", 2), 1)
+        await remap(cluster, "t=new")
+    assert await outcome is None
+    assert await received(cluster) == [b"late"]

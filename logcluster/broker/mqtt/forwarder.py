@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.broker.cluster_clock import stamp_ms
+from logcluster.broker.mqtt import log_topics
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_PAUSE_MS
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.writer import ShardWriter
@@ -83,7 +85,16 @@ class LineForwarder:
         await self._environment.forwarder.send(
             topic, TopicId(target.topic_id), target.partition, batch, timeout_ms=REQUEST_TIMEOUT_MS
         )
+        self._reroute_late(line)
         self._sessions.forwarded(line, None)
+
+    def _reroute_late(self, line: Line) -> None:
+        """Stage a copy of each message that may have reached its topic after a shard has dropped the rule for it."""
+        now_ms = stamp_ms(self._environment.clock)
+        for record in (staged.record for staged in line.sealed):
+            is_late = now_ms - record.timestamp_ms >= log_topics.FORMER_RULES_MS // 2
+            if is_late and (message := self._topics.reroute(record.message)) is not record.message:
+                self._sessions.forwarding.stage(record._replace(message=message, timestamp_ms=now_ms, packet_id=0))
 
     async def _await_topic(self, line: Line) -> None:
         topic = line.record.topic

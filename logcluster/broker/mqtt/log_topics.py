@@ -161,12 +161,12 @@ class LogTopics:
         route = self.routes[name] = Route(target, name.decode())
         return route
 
-    def reroute(self, will: LogMessage) -> LogMessage:
-        """Address a will by the current map. The topic that it had at CONNECT may no longer be read."""
-        if (topic := self.map.topic_for(will.key)) == will.topic:
-            return will
+    def reroute(self, message: LogMessage) -> LogMessage:
+        """Address a message by the current map. The topic that it had before may no longer be read."""
+        if (topic := self.map.topic_for(message.key)) == message.topic:
+            return message
         count = self._environment.shard_count(topic) or self._environment.settings().partitions
-        return will._replace(topic=topic, partition=(murmur2(will.key) & 0x7FFFFFFF) % count)
+        return message._replace(topic=topic, partition=(murmur2(message.key) & 0x7FFFFFFF) % count)
 
     def partition(self, name: str, number: int) -> LogPartition | None:
         """Return a topic's partition with this number modulo the count, or None if the topic does not exist."""
