@@ -15,6 +15,7 @@ from paho.mqtt.enums import CallbackAPIVersion
 
 import logcluster.sync
 from logcluster import Acl, AclOperation, QuotaKey, ResourceType
+from logcluster.model.errors import InvalidConfig
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.tls import client_context
 from logcluster.testing import Cluster, InProcessCluster
@@ -230,3 +231,15 @@ async def test_a_certificate_names_the_user_of_the_placeholder(tmp_path):
             await client.admin.create_user("root", PASSWORD)
         assert cluster.mqtt_urls[0].startswith("mqtts://")
         await asyncio.to_thread(use_certificates_and_passwords, cluster.mqtt_urls, files)
+
+
+def test_a_change_of_the_mapping_finds_pending_records_in_a_cluster_with_users(secured):
+    secured.device("root")
+    with logcluster.sync.connect(secured.cluster.bootstrap, user="root", password=PASSWORD) as client:
+        client.admin.schedules.create("yearly", cron="@yearly", topic="mqtt", key=b"recurring", value=b"")
+        with client.producer(transactional_id="p") as producer, producer.transaction(prepare=True) as txn:
+            txn.send("mqtt", b"", key=b"prepared")
+            txn.prepare("shop")
+    for key in ("recurring", "prepared"):
+        with pytest.raises(InvalidConfig, match=key):
+            secured.admin.alter_settings({"mqtt.topics": f"{key}=other"})
