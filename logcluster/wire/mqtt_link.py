@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from logcluster.core.mqtt.records import LogMessage, RestoredRecord
+from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.core.relay.outbox import Identity
 
@@ -116,7 +116,6 @@ class Response(_Item, tag=1):
     Attributes:
         codes: a reason code for each filter; for `Connect`, the Session Present flag.
         shared: for `Connect`, the session's shared subscriptions.
-        restored: for `Connect`, the session's mark, if it has one.
     """
 
     number: int
@@ -124,7 +123,6 @@ class Response(_Item, tag=1):
     message: str = ""
     codes: tuple[int, ...] = ()
     shared: tuple[Subscription, ...] = ()
-    restored: RestoredRecord | None = None
 
 
 class Deliver(_Item, tag=2):

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.mqtt.environment import leader_of
 from logcluster.broker.mqtt.host import MqttHost
-from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL, MQTT_ROLLBACK_LEVEL
+from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.records import RestoredRecord, RestoreMark
+from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
@@ -21,7 +21,6 @@ _SESSION_KINDS = frozenset(records.RECORD_TYPES) - {
     records.RESTORE_MARK,
     records.LINE,
     records.PRODUCER,
-    records.RESTORED,
 }
 
 
@@ -60,10 +59,6 @@ class MqttImports:
             pairs = [pair for pair in pairs if pair[0][:1] != records.MAPS]
         # Clients before 0.14.0 send packet IDs; see `ShardTranslation.translate`.
         restored = [(key, decode_record(key, value)) for key, value in pairs if key[:1] != records.PACKET_ID]
-        if self._environment.metadata.image.feature_level >= MQTT_ROLLBACK_LEVEL:
-            restored += [
-                (records.RESTORED + key[1:], RestoredRecord()) for key, _ in pairs if key[:1] == records.SESSION
-            ]
         # The shard of a session depends on the number of shards, and its queue on that shard's cursors.
         await self.topics[topic].ensure(partitions=mark.partition_count)
         if (count := self._environment.shard_count(topic)) != mark.partition_count:

@@ -118,7 +118,6 @@ class SessionAttachment(Attachment):
     ) -> None:
         if isinstance(request, wire.Connect):
             self._is_connected = not response.reason
-            self.window.restored = response.restored
         if not future.done():
             future.set_result(response)
 

@@ -245,11 +245,7 @@ class Listeners:
         self._attach(link, session, reader)
         shared = tuple(one for name, one in session.subscriptions.items() if name.startswith(SHARE_PREFIX))
         response = wire.Response(
-            request.handle,
-            request.number,
-            codes=(int(session.record.was_present),),
-            shared=shared,
-            restored=session.restored,
+            request.handle, request.number, codes=(int(session.record.was_present),), shared=shared
         )
 
         def accept() -> None:

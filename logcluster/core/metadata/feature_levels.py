@@ -86,7 +86,7 @@ MQTT_FENCING_LEVEL: Final = 4
 MQTT_MAPS_LEVEL: Final = 4
 """From here on an MQTT shard stores the topic maps by which it reads; older brokers cannot read that."""
 MQTT_ROLLBACK_LEVEL: Final = 4
-"""From here on an MQTT shard stores checksums and marks restored sessions; older brokers cannot read that."""
+"""From here on an MQTT shard stores a checksum with each packet ID; older brokers cannot read that."""
 MQTT_RETENTION_LEVEL: Final = 4
 """From here on retention asks the MQTT shards what they have read; older brokers do not know that request."""
 LEASES_LEVEL: Final = 3

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS, WINDOW_BYTES, Delivery
 from logcluster.core.mqtt.messages import entry_qos, is_expired, make_entry
-from logcluster.core.mqtt.records import RestoredRecord
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.probes import probe
 
@@ -77,13 +76,12 @@ class Window:
 
     __slots__ = (
         "_flights", "_last_shared_id", "_queue", "_receive_max", "_releasing", "_unfinished", "_unreported",
-        "received_end", "restored", "source",
+        "received_end", "source",
     )  # fmt: skip
 
     def __init__(self, source: Source, receive_max: int) -> None:
         self.source = source
         self.received_end = 0
-        self.restored: RestoredRecord | None = None
         self._receive_max = min(receive_max, PACKET_ID_MAX - PACKET_IDS)
         self._queue: deque[tuple[Source, int, bool, bytes]] | None = None
         self._flights: dict[int, _Flight] = {}
@@ -160,9 +158,6 @@ class Window:
             queue.popleft()
             is_wanted = bool(qos) if is_repeat else not is_expired(entry, wall_ms, gap)
             if is_wanted and (may_read is None or may_read(entry)):
-                if qos == 2 and self.restored is not None and not (is_repeat and self.restored.has_reconnected):
-                    # A client that still holds this ID from the source cluster would take the message for a repetition.
-                    packets.append((packet_id, False, None))
                 packets.append((packet_id, is_repeat, entry))
                 size_bytes_max -= len(entry)
             elif qos:

@@ -37,8 +37,6 @@ PRODUCER: Final = b"i"
 """The producer ID and epoch with which a session's connection appends. It needs `MQTT_FENCING_LEVEL`."""
 MAPS: Final = b"j"
 """It needs `MQTT_MAPS_LEVEL`."""
-RESTORED: Final = b"k"
-"""It needs `MQTT_ROLLBACK_LEVEL`."""
 CHUNK: Final = b"x"
 """This kind and the next stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -176,12 +174,6 @@ class PacketIdRecord(NamedTuple):
     checksum: int | None = None
 
 
-class RestoredRecord(NamedTuple):
-    """Marks a restored session, whose client may hold packet IDs that the source cluster used after the cut."""
-
-    has_reconnected: bool = False
-
-
 class Mark(NamedTuple):
     """The value of a key that only has to exist."""
 
@@ -198,7 +190,6 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     GARBAGE: Mark,
     PRODUCER: Identity,
     MAPS: MapsRecord,
-    RESTORED: RestoredRecord,
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }

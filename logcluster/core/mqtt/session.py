@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from logcluster.core.mqtt.forwarding import Staged
 from logcluster.core.mqtt.inbox import Inbox, Reader
-from logcluster.core.mqtt.records import RestoredRecord, SessionRecord
+from logcluster.core.mqtt.records import SessionRecord
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
 from logcluster.core.mqtt.topics import SHARE_PREFIX, FilterTree, has_wildcard, split_share
 from logcluster.core.relay.outbox import Identity
@@ -30,7 +30,7 @@ class Session:
         noted_ms: the time of its entry in the heap of deadlines.
     """
 
-    __slots__ = ("id", "inbox", "noted_ms", "packet_ids", "producer", "reader", "record", "restored", "subscriptions")
+    __slots__ = ("id", "inbox", "noted_ms", "packet_ids", "producer", "reader", "record", "subscriptions")
 
     def __init__(self, session_id: int, record: SessionRecord) -> None:
         self.id = session_id
@@ -38,7 +38,6 @@ class Session:
         self.subscriptions: dict[bytes, Subscription] = {}
         self.packet_ids: dict[int, Staged | None] = {}
         self.producer: Identity | None = None
-        self.restored: RestoredRecord | None = None
         self.reader: Reader | None = None
         self.inbox: Inbox | None = None
         self.noted_ms: int | None = None

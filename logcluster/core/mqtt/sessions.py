@@ -21,7 +21,6 @@ from logcluster.core.mqtt.records import (
     LogMessage,
     Mark,
     PacketIdRecord,
-    RestoredRecord,
     SessionRecord,
     StagedRecord,
 )
@@ -101,8 +100,6 @@ class Sessions:
         elif kind == records.PACKET_ID:
             self._by_id[number].packet_ids[int.from_bytes(key[-2:])] = None
             self._checksums[key] = record.checksum
-        elif kind == records.RESTORED:
-            self._by_id[number].restored = record
         elif kind == records.LINE:
             self.forwarding.restore_line(record)
         elif kind == records.STAGED:
@@ -248,9 +245,6 @@ class Sessions:
         if not session.record.expiry_s:
             self.delete(session, wall_ms)
             return
-        if session.restored is not None and not session.restored.has_reconnected:
-            session.restored = RestoredRecord(has_reconnected=True)
-            self._journal.put(records.numbered_key(records.RESTORED, session.id), session.restored)
         if not record.will_delay_s:
             self._publish_will(session, wall_ms)
         self.save(session, session.record)
@@ -276,8 +270,6 @@ class Sessions:
             self._remove_subscription(session, topic_filter)
         for packet_id in list(session.packet_ids):
             self._forget_packet_id(session, packet_id)
-        if session.restored is not None:
-            journal.delete(records.numbered_key(records.RESTORED, session.id))
         if session.inbox is not None and session.inbox.discard():
             self.garbage[session.id] = None
             journal.put(records.numbered_key(records.GARBAGE, session.id), Mark())

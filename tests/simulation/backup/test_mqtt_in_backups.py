@@ -250,33 +250,6 @@ def test_a_staged_mqtt_message_is_restored_exactly_once(tmp_path, monkeypatch, i
     play(target, seed=2)
 
 
-def test_packet_ids_that_a_client_got_after_the_backup_suppress_no_message(backup):
-    async def target(cluster, client):
-        await restore_backup(client, backup)
-        device = await cluster.connect(NAMES[0], held_ids={2})
-        await cluster.world.sleep_ms(500)
-        assert device.payloads == [b"1", b"2", b"3"]
-        await device.close()
-
-        device = await cluster.connect(NAMES[0], held_ids={1})
-        device.acknowledges = False
-        await device.publish("t", b"new", qos=2)
-        await cluster.world.sleep_ms(500)
-        assert device.payloads == [b"new"]
-        await device.close()
-
-        device = await cluster.connect(NAMES[0], held_ids={1})
-        await cluster.wait(lambda: not device.held_ids)
-        await cluster.world.sleep_ms(200)
-        assert device.payloads == [], "an ordinary repetition"
-        await device.close()
-        for name in ("$share/g/t", "busy", *NAMES):
-            await client.admin.mqtt.delete_session(name)
-        await cluster.wait(lambda: records.RESTORED not in cluster.stored_kinds())
-
-    play(target, seed=2)
-
-
 def test_another_message_with_an_unreleased_packet_id_is_stored():
     """A cluster that starts from a cold copy has missed the PUBREL, and cannot know that."""
 

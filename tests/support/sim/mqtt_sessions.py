@@ -23,8 +23,6 @@ class Device:
         self.acknowledges = self.reads = True
         self.packets = []
         """The packet ID, the DUP flag and the opened entry of each PUBLISH."""
-        self.held_ids = set()
-        """Packet IDs from earlier connections. A PUBLISH with one of them is a repetition until PUBREL arrives."""
         self._last_packet_id = 0
 
     @property
@@ -38,11 +36,9 @@ class Device:
         while self.reads and self.session is not None and (packets := self.session.take(1 << 20)):
             for packet_id, is_repeat, entry in packets:
                 if entry is None:
-                    self.held_ids.discard(packet_id)
                     self.session.complete(packet_id)
                     continue
-                if packet_id not in self.held_ids:
-                    self.packets.append((packet_id, is_repeat, open_entry(entry)))
+                self.packets.append((packet_id, is_repeat, open_entry(entry)))
                 if self.acknowledges and packet_id:
                     self.session.acknowledge(packet_id)
                     self.session.receive(packet_id)
@@ -107,11 +103,8 @@ class MqttCluster(Relays):
     def component(self, broker_id):
         return self.nodes[broker_id].node.components.require(MqttSessions)
 
-    async def connect(
-        self, client_id, broker_id=0, *, user="alice", clean=False, expiry_s=NEVER_EXPIRES, held_ids=(), **options
-    ):
+    async def connect(self, client_id, broker_id=0, *, user="alice", clean=False, expiry_s=NEVER_EXPIRES, **options):
         device = Device(self, broker_id)
-        device.held_ids.update(held_ids)
         caller, request = Caller(user, "mqtt", "device", client_id), SessionRequest(clean, expiry_s, **options)
         device.session = await self.on(broker_id, self.component(broker_id).requests.connect(caller, request, device))
         device.call(device.on_outgoing)

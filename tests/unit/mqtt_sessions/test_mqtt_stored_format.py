@@ -25,7 +25,6 @@ STORED = [
     (records.MAPS, records.MapsRecord((("d", ((b"#", "t"),)),)), "919192a1649192c40123a174"),
     (records.GARBAGE, records.Mark(), "90"),
     (records.PACKET_ID, records.PacketIdRecord(7), "9107"),
-    (records.RESTORED, records.RestoredRecord(True), "91c3"),
     (records.LINE, records.LineRecord("mqtt", 1, 2, 3, 4), "95a46d71747401020304"),
     (
         records.STAGED,

@@ -40,7 +40,7 @@ ReadShard = Callable[[Sequence[bytes]], AsyncIterator[list[Pair]]]
 TOPICS: Final = {sections.MQTT_SESSIONS: MQTT_SESSIONS_TOPIC, sections.MQTT_RETAINED: MQTT_RETAINED_TOPIC}
 _COUNTED: Final = {sections.MQTT_SESSIONS: "mqtt_sessions", sections.MQTT_RETAINED: "retained_messages"}
 _OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.CHUNK)
-_NOT_SAVED: Final = (records.GARBAGE, records.PRODUCER, records.PACKET_ID, records.RESTORED)
+_NOT_SAVED: Final = (records.GARBAGE, records.PRODUCER, records.PACKET_ID)
 _KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind not in _NOT_SAVED)
 
 
