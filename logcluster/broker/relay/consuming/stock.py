@@ -192,7 +192,8 @@ class Stock:
         self._round_count = min(4 * self._round_count, fitting_count, ROUND_COUNT_MAX)
         if sum([portion.batch.records_size_bytes for portion in portions]) <= BATCH_SIZE_BYTES_MAX:
             return taken
-        rest, kept, size_bytes = taken.counts, {}, 0
+        kept: dict[int, int] = {}
+        rest, size_bytes = taken.counts, 0
         for offset, record_size_bytes in (item for portion in portions for item in portion.sizes()):
             if size_bytes >= BATCH_SIZE_BYTES_MAX or (kept and record_size_bytes > BATCH_SIZE_BYTES_MAX):
                 probe("relay.consume.round_too_large")
