@@ -52,6 +52,7 @@ class MqttSessions(Component):
             failure_grace_ms=context.config.queues.failure_grace_ms,
             pauses=context.lifecycle.pauses,
             metadata=context.loader,
+            controller=context.controller_client,
             channels=context.channels,
             peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),
             forwarder=context.forwarder,

@@ -1,5 +1,7 @@
 """Messages that wait during a change of `mqtt.topics`, and shards that change their leader."""
 
+import asyncio
+
 import pytest
 from support.sim.backups import folder
 from support.sim.mqtt_sessions import MqttCluster, scenario
@@ -9,9 +11,11 @@ from logcluster.broker.backup import mqtt_imports
 from logcluster.broker.mqtt import following, log_topics, remapping
 from logcluster.broker.mqtt.feed import Follower
 from logcluster.broker.mqtt.forwarder import LineForwarder
+from logcluster.core.controller.requests import AlterSettings
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.requests import Will
+from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
@@ -224,3 +228,29 @@ async def test_a_qos_2_message_that_is_forwarded_long_after_a_change_is_publishe
         await remap(cluster, "t=new")
     assert await outcome is None
     assert await received(cluster) == [b"late"]
+
+
+def test_a_shard_that_learns_late_of_a_change_publishes_what_was_routed_by_it():
+    async def script(cluster):
+        await remap(cluster, "u=other")
+        await subscribe_and_leave(cluster)
+        late = cluster.coordinator_of("sleeper")
+        informed = (late + 1) % 3
+        publisher = await cluster.connect("publisher", informed)
+        loader, entries = cluster.nodes[late].node.context.loader, []
+        loader.applying = lambda new: entries.extend(new) or iter(())
+        topics = cluster.component(late).host.access.topics
+        topics._change_map = lambda _: None  # a voter also learns of settings from its own log
+        change = AlterSettings(set_values={"mqtt.topics": "u=other,t=other"})
+        cluster.call(
+            informed, asyncio.ensure_future, cluster.nodes[informed].node.context.admin.change(THIS_NODE, change)
+        )
+        await cluster.wait(lambda: cluster.component(informed).host.access.topics.map.topic_for(b"t") == "other")
+        assert not await publisher.publish("t", b"moved")
+        await cluster.world.sleep_ms(300)
+        del loader.applying, topics._change_map
+        cluster.call(late, topics.refresh)
+        cluster.call(late, loader.apply_entries, entries)
+        assert await received(cluster) == [b"moved"]
+
+    MqttCluster().run(script)

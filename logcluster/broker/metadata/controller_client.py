@@ -28,6 +28,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import metadata_pb2, metadata_pb2_grpc
 from logcluster.wire.status import error_from_rpc
 
 REQUEST_TIMEOUT_MS: Final = 10_000
@@ -250,6 +251,15 @@ class ControllerClient:
             return await stub.AlterPartitions(request, timeout=timeout)
 
         return await self.call(send, timeout_ms=timeout_ms, retry_unknown=False)
+
+    async def committed_offset(self, *, timeout_ms: int) -> int:
+        """Return the offset of the newest committed metadata. Raises as `call`."""
+
+        async def send(channel: grpc.aio.Channel, timeout: float) -> metadata_pb2.DescribeQuorumResponse:
+            stub: metadata_pb2_grpc.MetadataServiceAsyncStub = metadata_pb2_grpc.MetadataServiceStub(channel)
+            return await stub.DescribeQuorum(metadata_pb2.DescribeQuorumRequest(), timeout=timeout)
+
+        return (await self.call(send, timeout_ms=timeout_ms, retry_unknown=True)).commit_index
 
     async def allocate_producer_ids(self, *, timeout_ms: int = REQUEST_TIMEOUT_MS) -> tuple[int, int]:
         """Get a block of producer ids: the first one, and how many.

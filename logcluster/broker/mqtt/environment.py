@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from logcluster.broker.forwarding import Forwarder
-from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.metadata.controller_client import Channels, ControllerClient
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.peers import Peers, RetryPolicy
@@ -35,6 +35,7 @@ class MqttEnvironment:
     failure_grace_ms: int
     pauses: PauseDetector
     metadata: MetadataLoader
+    controller: ControllerClient
     channels: Channels
     peers: Peers
     forwarder: Forwarder

@@ -18,6 +18,7 @@ from logcluster.broker.mqtt.log_topics import LogTopics
 from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.cursors import Block, PartitionKey
+from logcluster.core.mqtt.topics import TopicMap
 from logcluster.model.errors import CorruptMessage, InvalidRecord, LogClusterError, MessageTooLarge
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, MIB
@@ -35,6 +36,7 @@ BACKOFF_MS_MIN: Final = 5
 QUEUED_BYTES_MAX: Final = 4 * MIB
 PLAIN_BYTES_MAX: Final = 1 * MIB
 PLAIN_RECORDS_MAX: Final = 8_192
+METADATA_WAIT_MS: Final = 5_000
 RECORD_OVERHEAD_BYTES: Final = 200
 _ROOM: Final = ResponseSpace(2 * MIB, 2 * DECOMPRESSED_BATCH_SIZE_BYTES_MAX, 2 * DECOMPRESSED_BATCH_SIZE_BYTES_MAX)
 
@@ -160,12 +162,23 @@ class Feed:
             readable = [part for part in parts if not part.HasField("error")]
             for part in readable:
                 block = await self._unpack(part)
+                if block.has_foreign_keys():
+                    block.topic_map = await self._newest_map()
                 for follower in self._followers:
                     follower.offer(block)
             has_failed = not readable and clock.monotonic_ms() < due_ms - RETRY_PAUSE_MS
             pause_ms = min(max(2 * pause_ms, BACKOFF_MS_MIN), RETRY_PAUSE_MS) if has_failed else 0
             await clock.sleep_ms(pause_ms)
         del self._tasks[broker_id], self._asked[broker_id]
+
+    async def _newest_map(self) -> TopicMap:
+        """Another broker may already route by a change that this one has yet to learn of."""
+        with suppress(LogClusterError):  # one misrouted record must not stop the others while there is no controller
+            offset = await self._environment.controller.committed_offset(timeout_ms=METADATA_WAIT_MS)
+            await self._environment.metadata.wait_until(
+                lambda image: image.offset >= offset, timeout_ms=METADATA_WAIT_MS
+            )
+        return self._topics.map
 
     async def _unpack(self, part: pb.MqttLogPart) -> Block:
         key, start = (part.position.topic_id, part.position.partition), part.position.offset

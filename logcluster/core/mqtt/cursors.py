@@ -62,6 +62,12 @@ class Block:
         """Return the index of the first record at or after an offset."""
         return bisect_left(self.records, offset, key=attrgetter("offset"))
 
+    def has_foreign_keys(self) -> bool:
+        """Whether the map assigns the key of some record to another topic."""
+        if not self.topic_map.rules and self.topic == self.topic_map.default:
+            return False
+        return not all(self.topic_map.admits(self.topic, key) for key in {one.key for one in self.records} if key)
+
     def message(self, index: int, size_bytes_max: int) -> Message | None:
         """Return a record as a message, or None if it is too large or its key is no topic that it may publish to."""
         if index not in self._messages:
