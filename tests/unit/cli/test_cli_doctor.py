@@ -102,12 +102,16 @@ class Work:
             list_brokers=self._brokers,
             describe_settings=self._settings,
             describe_balance=self._balance,
+            describe_config=self._config,
             check_acl=self._check_acl,
             acls=self._acls,
             transactions=SimpleNamespace(prepared=self._prepared),
             queues=SimpleNamespace(list=self._list, describe=self._describe),
         )
         self.dead_letters = SimpleNamespace(groups=self._letters)
+
+    async def _config(self, _topic: str) -> dict[str, SimpleNamespace]:
+        return {"retention.ms": SimpleNamespace(is_default=False)}
 
     async def _balance(self) -> BalanceStatus:
         return self.balance
