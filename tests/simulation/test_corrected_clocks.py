@@ -120,3 +120,21 @@ def test_an_expired_queue_that_waits_searches_its_log_once(monkeypatch):
 
     monkeypatch.setattr(removal, "find_max_timestamp", search := Mock(wraps=removal.find_max_timestamp))
     play(script, brokers=1)
+
+
+@pytest.mark.parametrize("is_certain_at_once", [True, False])
+def test_a_message_that_was_stamped_far_ahead_does_not_block_a_delay_queue(monkeypatch, is_certain_at_once):
+    async def script(scene):
+        await scene.declare("target")
+        target = scene.queue
+        await scene.declare(x_message_ttl=1_000, x_dead_letter_exchange="", x_dead_letter_routing_key="target")
+        monkeypatch.setattr("logcluster.broker.queues.expiry.is_certain", lambda _: is_certain_at_once)
+        await send(scene, timestamp_ms=scene.world.driver.clock.now_ms() + HOUR_MS)
+        scene.queue = target
+        await scene.world.sleep_ms(3_000)
+        assert await scene.count(0) == (int(is_certain_at_once), 0, 0)
+        monkeypatch.setattr("logcluster.broker.queues.expiry.is_certain", lambda _: True)
+        await scene.world.sleep_ms(3_000)
+        assert await scene.count(0) == (1, 0, 0)
+
+    play(script, brokers=1)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from logcluster.broker.cluster_clock import time_gap
+from logcluster.broker.cluster_clock import is_certain, time_gap
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.record.queue_records import CutBatch, timestamps_of
@@ -16,6 +16,8 @@ GRACE_MS: Final = 100
 """How long a record with a time to live of 0 is kept for a worker that has asked for it."""
 FRESH_MS: Final = 1_000
 """Such a record must be read this soon after its timestamp, or the worker was not waiting when it arrived."""
+AHEAD_MS_MAX: Final = 60_000
+"""A timestamp further in the future comes from a wrong clock."""
 _ALL_TIMES: Final = range(1, EXPIRY_MS_MAX)
 
 
@@ -27,9 +29,10 @@ class MessageExpiry:
 
     Attributes:
         applied_rule: the `rule` that the expiry times of the records in memory are based on.
+        has_doubtful_times: some of them must be computed again once the cluster time is certain.
     """
 
-    __slots__ = ("_clock", "_credit", "_group", "_replica", "applied_rule")
+    __slots__ = ("_clock", "_credit", "_group", "_is_delay_queue", "_replica", "applied_rule", "has_doubtful_times")
 
     def __init__(self, group: str, replica: Replica, clock: Clock, credit: Callable[[], int]) -> None:
         self._group = group
@@ -37,6 +40,12 @@ class MessageExpiry:
         self._clock = clock
         self._credit = credit
         self.applied_rule = self.rule
+        self.has_doubtful_times = self._is_delay_queue = False
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the expiry times in memory must be computed again."""
+        return self.applied_rule != self.rule or (self.has_doubtful_times and is_certain(self._clock))
 
     @property
     def is_topics_queue(self) -> bool:
@@ -59,6 +68,7 @@ class MessageExpiry:
     def resume(self, core: QueuePartitionState) -> None:
         """Continue with stored expiry times. The rule may have changed since they were written."""
         ttl_ms, start_ms = self.rule
+        self._is_delay_queue = core.policy.expired_action == "route"
         if core.has_expiries and core.message_ttl_ms:
             self.applied_rule = core.message_ttl_ms, start_ms
         else:
@@ -67,9 +77,9 @@ class MessageExpiry:
     def times(self, cut: CutBatch) -> Sequence[tuple[int, int]]:
         """The offset and expiry time of each record of a batch that expires."""
         ttl_ms, start_ms = self.rule
-        if ttl_ms is None and not (start_ms and cut.expiries):
+        if ttl_ms is None and not (cut.expiries and (start_ms or self._is_delay_queue)):
             return cut.expiries
-        own = dict(cut.expiries)
+        own, wall_ms = dict(cut.expiries), self._clock.now_ms()
         times = []
         for offset, timestamp_ms in zip(cut.offsets, timestamps_of(cut), strict=True):
             time_ms = own.get(offset, EXPIRY_MS_MAX)
@@ -78,8 +88,17 @@ class MessageExpiry:
             if 0 <= timestamp_ms < start_ms:
                 time_ms += start_ms - timestamp_ms
             if time_ms < EXPIRY_MS_MAX:
+                if timestamp_ms > wall_ms + AHEAD_MS_MAX and self._may_count_from_now():
+                    time_ms = min(time_ms, wall_ms + abs(time_ms - timestamp_ms))
                 times.append((offset, max(1, time_ms)))
         return times
+
+    def _may_count_from_now(self) -> bool:
+        """A record from the future would block a delay queue. Other queues keep it, because their expiry deletes."""
+        if self._is_delay_queue and not is_certain(self._clock):
+            self.has_doubtful_times = True
+            return False
+        return self._is_delay_queue
 
     def of_unread(self, cut: CutBatch, core: QueuePartitionState) -> tuple[Sequence[tuple[int, int]], list[int]]:
         """As `times`, for the records that the queue is about to add.

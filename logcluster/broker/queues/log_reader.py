@@ -10,6 +10,7 @@ from functools import partial
 from itertools import filterfalse, pairwise
 from typing import Final, TypeVar
 
+from logcluster.broker.cluster_clock import is_certain
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.expiry import MessageExpiry
 from logcluster.broker.queues.gaps import UnreadGaps
@@ -141,7 +142,7 @@ class LogReader:
             self.window.clear()  # it can stay loaded for days, and must not displace the records of busy queues
         elif self.window.size_bytes:
             self.window.follow(self.window.generation, min(core.unfinished(0, 1), default=core.read_offset))
-        if self._expiry.applied_rule != self._expiry.rule and not self._is_retiming:
+        if self._expiry.is_outdated and not self._is_retiming:
             self._is_retiming, core.message_ttl_ms = True, -1
             core.rescan()
             self.require_scan()
@@ -155,6 +156,7 @@ class LogReader:
                 offsets = core.unfinished(from_offset, COMPACTED_AT_ONCE_COUNT_MAX)
                 if not offsets or offsets[0] >= end_offset:
                     self._expiry.applied_rule, core.message_ttl_ms = rule, rule[0] or 0
+                    self._expiry.has_doubtful_times &= not is_certain(self._environment.clock)
                     self._on_records()
                     return
                 portions: list[Portion] = []
