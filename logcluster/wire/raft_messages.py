@@ -102,6 +102,7 @@ def vote_response_to_pb(response: VoteResponse) -> raft_pb2.VoteResponse:
     return raft_pb2.VoteResponse(
         term=response.term,
         granted=response.granted,
+        is_unverified=response.is_unverified,
         pre_vote=response.pre_vote,
         voter_directory_id=response.voter_directory_id,
     )
@@ -112,6 +113,7 @@ def vote_response_from_pb(message: raft_pb2.VoteResponse) -> VoteResponse:
     return VoteResponse(
         term=message.term,
         granted=message.granted,
+        is_unverified=message.is_unverified,
         pre_vote=message.pre_vote,
         voter_directory_id=directory_from_pb(message.voter_directory_id),
     )

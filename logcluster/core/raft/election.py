@@ -96,6 +96,7 @@ def on_vote_request(state: ReplicaState, request: VoteRequest, causality_id: int
         granted=granted,
         pre_vote=request.pre_vote,
         voter_directory_id=state.config.directory_id,
+        is_unverified=state.awaits_all_voters,
     )
     if request.pre_vote:
         state.send(request.candidate.node_id, response, causality_id)
@@ -110,7 +111,7 @@ def on_vote_response(state: ReplicaState, peer_id: int, request: VoteRequest, re
         return
     voter = state.voters.find(peer_id)
     is_its_disk = voter is not None and voter.accepts_directory(response.voter_directory_id)
-    _count(state, peer_id, request, granted=response.granted and is_its_disk)
+    _count(state, peer_id, request, granted=response.granted and is_its_disk, is_unverified=response.is_unverified)
 
 
 def on_vote_failed(state: ReplicaState, peer_id: int, request: VoteRequest) -> None:
@@ -196,10 +197,14 @@ def _vote(state: ReplicaState, request: VoteRequest) -> bool:
     return granted
 
 
-def _count(state: ReplicaState, peer_id: int, request: VoteRequest, *, granted: bool) -> None:
+def _count(
+    state: ReplicaState, peer_id: int, request: VoteRequest, *, granted: bool, is_unverified: bool = False
+) -> None:
     match state.role:
         case PreCandidate(ballot=ballot) if request.pre_vote and request.term == state.term + 1:
             ballot.answers[peer_id] = granted
+            if granted and is_unverified:
+                ballot.unverified.add(peer_id)
             _settle(state)
         case Candidate(ballot=ballot) if not request.pre_vote and request.term == state.term:
             ballot.answers[peer_id] = granted
@@ -215,7 +220,9 @@ def _settle(state: ReplicaState) -> None:
         return
     voters = state.voters.current
     # An old copy of a disk grants votes to logs that lack committed entries. Only the newest log gets all votes.
-    needed = len(voters) if isinstance(role, PreCandidate) and state.awaits_all_voters else majority(len(voters))
+    needed = min(len(voters), majority(len(voters)) + len(role.ballot.unverified))
+    if isinstance(role, PreCandidate) and state.awaits_all_voters:
+        needed = len(voters)
     granted = role.ballot.granted_count(voters)
     if granted >= needed:
         if isinstance(role, PreCandidate):

@@ -106,6 +106,8 @@ class VoteResponse:
     granted: bool
     pre_vote: bool
     voter_directory_id: bytes
+    is_unverified: bool = False
+    """The voter has just started and has heard of no leader, so its disk may be an old copy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,6 +32,8 @@ class Ballot:
     """Answers to a round of (pre-)votes: True granted, False refused or unreachable."""
 
     answers: dict[int, bool] = field(default_factory=dict)
+    unverified: set[int] = field(default_factory=set)
+    """The voters whose pre-votes count only if all voters grant theirs."""
 
     def granted_count(self, voters: tuple[Voter, ...]) -> int:
         return sum(self.answers.get(voter.node_id, False) for voter in voters)

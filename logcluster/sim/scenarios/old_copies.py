@@ -112,6 +112,22 @@ async def _voter_outvotes(stage: Stage) -> None:
     await stage.running(intact, old, behind)
 
 
+async def _voter_elects_running_voter(stage: Stage) -> None:
+    intact = stage.controller()
+    old, behind = stage.others(intact)
+    copy = stage.machine(old).copy_disk()
+    stage.isolate(behind)
+    await stage.create_topic("orders", [intact, old])
+    await stage.send(await stage.writer(), "orders", 3)
+    await stage.sleep(3_000)
+    stage.crash(intact, old)
+    stage.machine(old).restore_disk(copy, with_quorum=True)
+    stage.heal()
+    stage.start(old)
+    await stage.sleep(2_000)
+    await stage.running(intact, old)
+
+
 SCENARIOS: Final = (
     Scenario(
         name="old-copy-returns-first",
@@ -208,6 +224,16 @@ SCENARIOS: Final = (
         ablation="restart-awaits-voters",
         expected=frozenset({"raft-leader-completeness"}),
         play=_voter_outvotes,
-        patch=Patch(Edit(election._settle, "and state.awaits_all_voters", "and False")),
+        patch=Patch(Edit(election.arm, "if state.log.last_index:", "if False:")),
+    ),
+    Scenario(
+        name="old-copy-elects-running-voter",
+        title="An old copy of a voter elects one that was cut off and has not restarted",
+        source="nats-server issue 7567",
+        safeguard="the pre-vote of a voter that has just started counts only together with those of all others",
+        ablation="restarted-vote-needs-all",
+        expected=frozenset({"raft-leader-completeness"}),
+        play=_voter_elects_running_voter,
+        patch=Patch(Edit(election._count, "if granted and is_unverified:", "if False:")),
     ),
 )

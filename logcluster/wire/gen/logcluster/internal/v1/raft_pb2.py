@@ -14,15 +14,15 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!logcluster/internal/v1/raft.proto\x12\x16logcluster.internal.v1\"i\n\x08LogEntry\x12\r\n\x05index\x18\x01 \x01(\x03\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12/\n\x04kind\x18\x03 \x01(\x0e\x32!.logcluster.internal.v1.EntryKind\x12\x0f\n\x07payload\x18\x04 \x01(\x0c\"J\n\x05Voter\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\x0c\x12\x0c\n\x04host\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\"9\n\x08VoterSet\x12-\n\x06voters\x18\x01 \x03(\x0b\x32\x1d.logcluster.internal.v1.Voter\"\xf1\x01\n\x0bVoteRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x14\n\x0c\x63\x61ndidate_id\x18\x03 \x01(\x05\x12\x1e\n\x16\x63\x61ndidate_directory_id\x18\x04 \x01(\x0c\x12\x16\n\x0elast_log_index\x18\x05 \x01(\x03\x12\x15\n\rlast_log_term\x18\x06 \x01(\x03\x12\x10\n\x08pre_vote\x18\x07 \x01(\x08\x12\x1b\n\x13leadership_transfer\x18\x08 \x01(\x08\x12\x10\n\x08voter_id\x18\t \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\n \x01(\x0c\"[\n\x0cVoteResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x0f\n\x07granted\x18\x02 \x01(\x08\x12\x10\n\x08pre_vote\x18\x03 \x01(\x08\x12\x1a\n\x12voter_directory_id\x18\x04 \x01(\x0c\"\x80\x02\n\x14\x41ppendEntriesRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x11\n\tleader_id\x18\x03 \x01(\x05\x12\x16\n\x0eprev_log_index\x18\x04 \x01(\x03\x12\x15\n\rprev_log_term\x18\x05 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x06 \x01(\x03\x12\x31\n\x07\x65ntries\x18\x07 \x03(\x0b\x32 .logcluster.internal.v1.LogEntry\x12\x10\n\x08voter_id\x18\x08 \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\t \x01(\x0c\x12\r\n\x05round\x18\n \x01(\x03\"\xe0\x01\n\x15\x41ppendEntriesResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x0f\n\x07success\x18\x02 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x03 \x01(\x03\x12\x15\n\rconflict_term\x18\x04 \x01(\x03\x12\x16\n\x0e\x63onflict_index\x18\x05 \x01(\x03\x12\r\n\x05round\x18\x06 \x01(\x03\x12\x1a\n\x12voter_directory_id\x18\x07 \x01(\x0c\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x08 \x01(\x05\x12\x1e\n\x16\x64\x65mands_proof_of_nodes\x18\t \x01(\x08\"\x95\x02\n\x16InstallSnapshotRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x11\n\tleader_id\x18\x03 \x01(\x05\x12\x1b\n\x13last_included_index\x18\x04 \x01(\x03\x12\x1a\n\x12last_included_term\x18\x05 \x01(\x03\x12\x30\n\x06voters\x18\x06 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet\x12\x10\n\x08position\x18\x07 \x01(\x03\x12\r\n\x05\x63hunk\x18\x08 \x01(\x0c\x12\x0c\n\x04\x64one\x18\t \x01(\x08\x12\x10\n\x08voter_id\x18\n \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\x0b \x01(\x0c\">\n\x17InstallSnapshotResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x15\n\rnext_position\x18\x02 \x01(\x03\"Z\n\x11TimeoutNowRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x11\n\tleader_id\x18\x03 \x01(\x05\x12\x10\n\x08voter_id\x18\x04 \x01(\x05\"\"\n\x12TimeoutNowResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\"\xa6\x01\n\rCensusRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07\x62oot_id\x18\x02 \x01(\x04\x12\x10\n\x08\x61sker_id\x18\x03 \x01(\x05\x12\x1a\n\x12\x61sker_directory_id\x18\x04 \x01(\x0c\x12\x10\n\x08voter_id\x18\x05 \x01(\x05\x12\x30\n\x06voters\x18\x06 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet\"\x8f\x01\n\x0e\x43\x65nsusResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x0f\n\x07\x62oot_id\x18\x02 \x01(\x04\x12\x10\n\x08voter_id\x18\x03 \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\x04 \x01(\x0c\x12\x30\n\x06voters\x18\x05 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet*h\n\tEntryKind\x12\x1a\n\x16\x45NTRY_KIND_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x45NTRY_KIND_NOOP\x10\x01\x12\x13\n\x0f\x45NTRY_KIND_DATA\x10\x02\x12\x15\n\x11\x45NTRY_KIND_VOTERS\x10\x03\x32\x80\x04\n\x0bRaftService\x12Q\n\x04Vote\x12#.logcluster.internal.v1.VoteRequest\x1a$.logcluster.internal.v1.VoteResponse\x12l\n\rAppendEntries\x12,.logcluster.internal.v1.AppendEntriesRequest\x1a-.logcluster.internal.v1.AppendEntriesResponse\x12r\n\x0fInstallSnapshot\x12..logcluster.internal.v1.InstallSnapshotRequest\x1a/.logcluster.internal.v1.InstallSnapshotResponse\x12\x63\n\nTimeoutNow\x12).logcluster.internal.v1.TimeoutNowRequest\x1a*.logcluster.internal.v1.TimeoutNowResponse\x12W\n\x06\x43\x65nsus\x12%.logcluster.internal.v1.CensusRequest\x1a&.logcluster.internal.v1.CensusResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!logcluster/internal/v1/raft.proto\x12\x16logcluster.internal.v1\"i\n\x08LogEntry\x12\r\n\x05index\x18\x01 \x01(\x03\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12/\n\x04kind\x18\x03 \x01(\x0e\x32!.logcluster.internal.v1.EntryKind\x12\x0f\n\x07payload\x18\x04 \x01(\x0c\"J\n\x05Voter\x12\x0f\n\x07node_id\x18\x01 \x01(\x05\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\x0c\x12\x0c\n\x04host\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\"9\n\x08VoterSet\x12-\n\x06voters\x18\x01 \x03(\x0b\x32\x1d.logcluster.internal.v1.Voter\"\xf1\x01\n\x0bVoteRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x14\n\x0c\x63\x61ndidate_id\x18\x03 \x01(\x05\x12\x1e\n\x16\x63\x61ndidate_directory_id\x18\x04 \x01(\x0c\x12\x16\n\x0elast_log_index\x18\x05 \x01(\x03\x12\x15\n\rlast_log_term\x18\x06 \x01(\x03\x12\x10\n\x08pre_vote\x18\x07 \x01(\x08\x12\x1b\n\x13leadership_transfer\x18\x08 \x01(\x08\x12\x10\n\x08voter_id\x18\t \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\n \x01(\x0c\"r\n\x0cVoteResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x0f\n\x07granted\x18\x02 \x01(\x08\x12\x10\n\x08pre_vote\x18\x03 \x01(\x08\x12\x1a\n\x12voter_directory_id\x18\x04 \x01(\x0c\x12\x15\n\ris_unverified\x18\x05 \x01(\x08\"\x80\x02\n\x14\x41ppendEntriesRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x11\n\tleader_id\x18\x03 \x01(\x05\x12\x16\n\x0eprev_log_index\x18\x04 \x01(\x03\x12\x15\n\rprev_log_term\x18\x05 \x01(\x03\x12\x14\n\x0c\x63ommit_index\x18\x06 \x01(\x03\x12\x31\n\x07\x65ntries\x18\x07 \x03(\x0b\x32 .logcluster.internal.v1.LogEntry\x12\x10\n\x08voter_id\x18\x08 \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\t \x01(\x0c\x12\r\n\x05round\x18\n \x01(\x03\"\xe0\x01\n\x15\x41ppendEntriesResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x0f\n\x07success\x18\x02 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x03 \x01(\x03\x12\x15\n\rconflict_term\x18\x04 \x01(\x03\x12\x16\n\x0e\x63onflict_index\x18\x05 \x01(\x03\x12\r\n\x05round\x18\x06 \x01(\x03\x12\x1a\n\x12voter_directory_id\x18\x07 \x01(\x0c\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x08 \x01(\x05\x12\x1e\n\x16\x64\x65mands_proof_of_nodes\x18\t \x01(\x08\"\x95\x02\n\x16InstallSnapshotRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x11\n\tleader_id\x18\x03 \x01(\x05\x12\x1b\n\x13last_included_index\x18\x04 \x01(\x03\x12\x1a\n\x12last_included_term\x18\x05 \x01(\x03\x12\x30\n\x06voters\x18\x06 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet\x12\x10\n\x08position\x18\x07 \x01(\x03\x12\r\n\x05\x63hunk\x18\x08 \x01(\x0c\x12\x0c\n\x04\x64one\x18\t \x01(\x08\x12\x10\n\x08voter_id\x18\n \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\x0b \x01(\x0c\">\n\x17InstallSnapshotResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x15\n\rnext_position\x18\x02 \x01(\x03\"Z\n\x11TimeoutNowRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\x11\n\tleader_id\x18\x03 \x01(\x05\x12\x10\n\x08voter_id\x18\x04 \x01(\x05\"\"\n\x12TimeoutNowResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\"\xa6\x01\n\rCensusRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0f\n\x07\x62oot_id\x18\x02 \x01(\x04\x12\x10\n\x08\x61sker_id\x18\x03 \x01(\x05\x12\x1a\n\x12\x61sker_directory_id\x18\x04 \x01(\x0c\x12\x10\n\x08voter_id\x18\x05 \x01(\x05\x12\x30\n\x06voters\x18\x06 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet\"\x8f\x01\n\x0e\x43\x65nsusResponse\x12\x0c\n\x04term\x18\x01 \x01(\x03\x12\x0f\n\x07\x62oot_id\x18\x02 \x01(\x04\x12\x10\n\x08voter_id\x18\x03 \x01(\x05\x12\x1a\n\x12voter_directory_id\x18\x04 \x01(\x0c\x12\x30\n\x06voters\x18\x05 \x01(\x0b\x32 .logcluster.internal.v1.VoterSet*h\n\tEntryKind\x12\x1a\n\x16\x45NTRY_KIND_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x45NTRY_KIND_NOOP\x10\x01\x12\x13\n\x0f\x45NTRY_KIND_DATA\x10\x02\x12\x15\n\x11\x45NTRY_KIND_VOTERS\x10\x03\x32\x80\x04\n\x0bRaftService\x12Q\n\x04Vote\x12#.logcluster.internal.v1.VoteRequest\x1a$.logcluster.internal.v1.VoteResponse\x12l\n\rAppendEntries\x12,.logcluster.internal.v1.AppendEntriesRequest\x1a-.logcluster.internal.v1.AppendEntriesResponse\x12r\n\x0fInstallSnapshot\x12..logcluster.internal.v1.InstallSnapshotRequest\x1a/.logcluster.internal.v1.InstallSnapshotResponse\x12\x63\n\nTimeoutNow\x12).logcluster.internal.v1.TimeoutNowRequest\x1a*.logcluster.internal.v1.TimeoutNowResponse\x12W\n\x06\x43\x65nsus\x12%.logcluster.internal.v1.CensusRequest\x1a&.logcluster.internal.v1.CensusResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.raft_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ENTRYKIND']._serialized_start=1913
-  _globals['_ENTRYKIND']._serialized_end=2017
+  _globals['_ENTRYKIND']._serialized_start=1936
+  _globals['_ENTRYKIND']._serialized_end=2040
   _globals['_LOGENTRY']._serialized_start=61
   _globals['_LOGENTRY']._serialized_end=166
   _globals['_VOTER']._serialized_start=168
@@ -32,23 +32,23 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_VOTEREQUEST']._serialized_start=304
   _globals['_VOTEREQUEST']._serialized_end=545
   _globals['_VOTERESPONSE']._serialized_start=547
-  _globals['_VOTERESPONSE']._serialized_end=638
-  _globals['_APPENDENTRIESREQUEST']._serialized_start=641
-  _globals['_APPENDENTRIESREQUEST']._serialized_end=897
-  _globals['_APPENDENTRIESRESPONSE']._serialized_start=900
-  _globals['_APPENDENTRIESRESPONSE']._serialized_end=1124
-  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_start=1127
-  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_end=1404
-  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_start=1406
-  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_end=1468
-  _globals['_TIMEOUTNOWREQUEST']._serialized_start=1470
-  _globals['_TIMEOUTNOWREQUEST']._serialized_end=1560
-  _globals['_TIMEOUTNOWRESPONSE']._serialized_start=1562
-  _globals['_TIMEOUTNOWRESPONSE']._serialized_end=1596
-  _globals['_CENSUSREQUEST']._serialized_start=1599
-  _globals['_CENSUSREQUEST']._serialized_end=1765
-  _globals['_CENSUSRESPONSE']._serialized_start=1768
-  _globals['_CENSUSRESPONSE']._serialized_end=1911
-  _globals['_RAFTSERVICE']._serialized_start=2020
-  _globals['_RAFTSERVICE']._serialized_end=2532
+  _globals['_VOTERESPONSE']._serialized_end=661
+  _globals['_APPENDENTRIESREQUEST']._serialized_start=664
+  _globals['_APPENDENTRIESREQUEST']._serialized_end=920
+  _globals['_APPENDENTRIESRESPONSE']._serialized_start=923
+  _globals['_APPENDENTRIESRESPONSE']._serialized_end=1147
+  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_start=1150
+  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_end=1427
+  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_start=1429
+  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_end=1491
+  _globals['_TIMEOUTNOWREQUEST']._serialized_start=1493
+  _globals['_TIMEOUTNOWREQUEST']._serialized_end=1583
+  _globals['_TIMEOUTNOWRESPONSE']._serialized_start=1585
+  _globals['_TIMEOUTNOWRESPONSE']._serialized_end=1619
+  _globals['_CENSUSREQUEST']._serialized_start=1622
+  _globals['_CENSUSREQUEST']._serialized_end=1788
+  _globals['_CENSUSRESPONSE']._serialized_start=1791
+  _globals['_CENSUSRESPONSE']._serialized_end=1934
+  _globals['_RAFTSERVICE']._serialized_start=2043
+  _globals['_RAFTSERVICE']._serialized_end=2555
 # @@protoc_insertion_point(module_scope)

@@ -171,10 +171,13 @@ class VoteResponse(_message.Message):
     GRANTED_FIELD_NUMBER: _builtins.int
     PRE_VOTE_FIELD_NUMBER: _builtins.int
     VOTER_DIRECTORY_ID_FIELD_NUMBER: _builtins.int
+    IS_UNVERIFIED_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     granted: _builtins.bool
     pre_vote: _builtins.bool
     voter_directory_id: _builtins.bytes
+    is_unverified: _builtins.bool
+    """The voter has just started and has heard of no leader, so its disk may be an old copy."""
     def __init__(
         self,
         *,
@@ -182,10 +185,11 @@ class VoteResponse(_message.Message):
         granted: _builtins.bool = ...,
         pre_vote: _builtins.bool = ...,
         voter_directory_id: _builtins.bytes = ...,
+        is_unverified: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["granted", b"granted", "pre_vote", b"pre_vote", "term", b"term", "voter_directory_id", b"voter_directory_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["granted", b"granted", "is_unverified", b"is_unverified", "pre_vote", b"pre_vote", "term", b"term", "voter_directory_id", b"voter_directory_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
