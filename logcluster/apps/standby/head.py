@@ -16,7 +16,7 @@ SILENCE_MS_MAX: Final = 15_000
 """Whoever holds the journal writes to it much more often, so after this time it counts as stopped."""
 
 Stage = Literal["following", "switching", "promoting", "opening", "promoted"]
-"""`switching`: a planned promotion is copying the rest. From `promoting` on, there is no way back to following."""
+"""`switching`: a planned promotion is copying the rest. From `promoting` on, no follower can start."""
 Blob = tuple[tuple[int, int], ...]
 """Bytes in the journal, as the first offset and the length of each run of records."""
 
@@ -83,6 +83,11 @@ class Head:
     def is_following(self) -> bool:
         """Whether no promotion has changed anything yet."""
         return self.stage in {"following", "switching"}
+
+    @property
+    def relies_on_source(self) -> bool:
+        """Whether an unfinished promotion assumes that the source has accepted nothing since the sealed cut."""
+        return self.is_planned and self.stage in {"promoting", "opening"}
 
     def is_attended(self, now_ms: int) -> bool:
         """Whether the process that wrote this head is probably running."""

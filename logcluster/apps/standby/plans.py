@@ -24,6 +24,7 @@ class Existing(NamedTuple):
     topic_id: str
     partition_count: int
     config: Mapping[str, str]
+    replication_factor: int = 0
 
     @property
     def standby_source(self) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import AsyncIterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -22,12 +22,13 @@ from logcluster.apps.standby.head import Head, Link, Seal
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
 from logcluster.apps.standby.losses import find_losses
-from logcluster.apps.standby.plans import Existing
+from logcluster.apps.standby.plans import Existing, followed_topics
 from logcluster.apps.standby.selected_state import copy_queue_settings, mqtt_sections, without_other_prepared
 from logcluster.apps.standby.source import Source
 from logcluster.apps.standby.status import DEMOTED, PROMOTING, UNSEALED, demoted_topics
 from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
 from logcluster.apps.standby.values import Promotion
+from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.connections import call
 from logcluster.core.metadata.standby_topics import STALE, read_only_error
@@ -62,7 +63,7 @@ async def promote(
 
     Raises:
         StandbyRefused: The cluster is not a standby, the source cannot be reached, no copy is complete, or a planned
-            promotion would lose state.
+            promotion would lose state, or what the source has accepted since an interruption.
         StandbyDiverged: A topic cannot be copied completely.
         StandbyFenced: Another promotion has taken over.
     """
@@ -80,7 +81,7 @@ async def promote(
                 "this cluster is not a standby", hint="the global --bootstrap or --profile must name the standby"
             )
         if not head.is_following:
-            return head
+            return _as_forced(head) if source is None and head.relies_on_source else head
         if source is not None:
             return replace(head, stage="switching", problem=None)
         if head.seal is None:
@@ -91,19 +92,39 @@ async def promote(
         return replace(head, stage="promoting", problem=None)
 
     first = start(newest)
-    if source is not None and first.is_following:
+    if source is not None and (first.is_following or first.relies_on_source):
         await _check_source(source, first.source_id)
     async with claim_journal(client, start) as journal:
         follower = Follower(client, source, journal)
 
         async def run() -> Promotion:
             is_late = True
+            if source is not None and journal.head.relies_on_source:
+                await _recheck_source(client, journal, source)
             if source is not None and journal.head.is_following:
                 is_late = await _copy_the_rest(client, journal, follower, source, timeout_ms, allow_loss=allow_loss)
-                await journal.write(stage="promoting", is_planned=True)
-            return await _Promoter(client, journal, timeout_ms, is_late=is_late).run()
+            return await _finish(client, journal, timeout_ms, is_late=is_late or first.relies_on_source)
 
         return await follower.attend(run())
+
+
+async def _finish(client: Client, journal: Journal, timeout_ms: int, *, is_late: bool) -> Promotion:
+    """Run the stages that no longer need the source."""
+    try:
+        if journal.head.is_following:
+            await journal.write(stage="promoting", is_planned=True)
+        return await _Promoter(client, journal, timeout_ms, is_late=is_late).run()
+    except StandbyFenced:
+        raise
+    except LogClusterError as error:
+        again = "keep applications away from both clusters, and run `logcluster standby promote` again"
+        hint = "; ".join(filter(None, [error.hint, again]))
+        raise type(error)(f"the promotion was interrupted: {error.message}", hint=hint, **error.facts) from error
+
+
+def _as_forced(head: Head) -> Head:
+    warning = "the source was not contacted: if it was reopened, this cluster lacks what it has accepted since"
+    return replace(head, is_planned=False, warnings=(*head.warnings, warning))
 
 
 def _reopening(topics: Mapping[str, Existing]) -> Head:
@@ -124,6 +145,57 @@ async def _check_source(source: Source, expected_id: str) -> None:
             f"this cluster is the standby of cluster {expected_id}, but the source is cluster {source_id}",
             hint=f"check the address of the source; {FORCE_HINT}",
         )
+
+
+async def _recheck_source(client: Client, journal: Journal, source: Source) -> None:
+    """Return to the stage `switching` if the source has been in use since the promotion was interrupted."""
+    head = journal.head
+    if (name := await _find_used_topic(client, head, source)) is None:
+        return
+    if head.stage == "opening":
+        raise StandbyRefused(
+            f"the source's topic {name!r} is writable or has new records, which cannot be copied, because this "
+            "cluster has begun to open its topics",
+            hint="to keep the source as the primary, run `logcluster standby promote --force` here, save anything that "
+            "applications have written to this cluster, and run `logcluster standby follow` here with "
+            "`--once --recopy '*'`; then promote again",
+        )
+    fences = {head.source_id + suffix for suffix in (PROMOTING, UNSEALED, STALE)}
+    topics = await survey(client)
+
+    async def unfence(name: str) -> None:
+        await alter_topic(
+            client, name, {STANDBY_SOURCE_KEY: head.source_id}, standby_source=topics[name].standby_source
+        )
+
+    # The stage changes last, because a follower takes a fenced topic for a diverged one.
+    while fenced := [name for name, one in topics.items() if name in head.links and one.standby_source in fences]:
+        await journal.write()
+        await for_each(fenced, unfence, count_max=CALLS_MAX)
+        topics = await survey(client)
+    await journal.write(stage="switching", is_planned=False)
+
+
+async def _find_used_topic(client: Client, head: Head, source: Source) -> str | None:
+    """Return a followed topic of the source that may have more than the sealed cut."""
+
+    async def discard(_name: str, parts: AsyncIterable[bytes]) -> None:
+        async for _ in parts:
+            pass
+
+    try:
+        cut = await AdminCalls(client._open()).retry(lambda _left_ms: source.cut(discard))
+    except LogClusterError as error:
+        raise StandbyRefused(f"the source cannot be checked: {error.message}", hint=FORCE_HINT) from error
+    assert head.seal is not None
+    own_id, copies = client.cluster_id or "", {link.source_id: link.standby_id for link in head.links.values()}
+    for topic in followed_topics(cut.topics, head.options, own_id):
+        if isinstance(source, ClusterSource) and topic.standby_source != own_id:
+            return topic.name  # schedules and prepared transactions move no offset
+        copy_id = copies.get(topic.topic_id.hex(), "")
+        if any(mark.end_offset > head.seal.end_offset(copy_id, index) for index, mark in enumerate(topic.partitions)):
+            return topic.name
+    return None
 
 
 async def _check_losses(client: Client, journal: Journal, *, allow_loss: bool) -> list[str]:

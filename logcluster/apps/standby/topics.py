@@ -24,6 +24,8 @@ from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.admin_pb2 import AlterTopicConfigRequest
 
 _TIERING_PREFIXES: Final = ("remote.", "local.retention.")
+_TIERED: Final = "remote.storage.enable"
+_MIN_IN_SYNC: Final = "min.insync.replicas"
 _DELETED: Final = "because the source has deleted it"
 
 logger = logging.getLogger("logcluster.standby")
@@ -42,7 +44,8 @@ async def survey(client: Client, known: Mapping[str, Existing] | None = None) ->
             else:
                 entries = await client.admin.describe_config(name)
                 config = {key: entry.value for key, entry in entries.items() if not entry.is_default}
-            found[name] = Existing(topic_id, len(listed[name].partitions), config)
+            factor = min((len(partition.replicas) for partition in listed[name].partitions), default=0)
+            found[name] = Existing(topic_id, len(listed[name].partitions), config, factor)
 
     await for_each(listed, look, count_max=CALLS_MAX)
     return dict(sorted(found.items()))
@@ -66,6 +69,19 @@ async def alter_topic(
     """Change the settings of a topic. The controller refuses unless it still has this `standby.source`."""
     request = AlterTopicConfigRequest(topic=name, set=config, unset=unset, if_standby_source=standby_source)
     await AdminCalls(client._open()).ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
+
+
+def _kept_settings(topic: CutTopic, own: Existing) -> dict[str, str]:
+    """Return the settings of this cluster's topic that the source may have weakened only because of its own limits."""
+    kept: dict[str, str] = {}
+    if own.config.get(_TIERED, "").lower() == "true" and _TIERED not in topic.config:
+        kept = {
+            key: one for key, one in own.config.items() if key.startswith(_TIERING_PREFIXES) and key not in topic.config
+        }
+    own_count = min(own.replication_factor, int(own.config.get(_MIN_IN_SYNC, 0)))
+    if topic.replication_factor == int(topic.config.get(_MIN_IN_SYNC, 0)) < own_count:
+        kept[_MIN_IN_SYNC] = own.config[_MIN_IN_SYNC]
+    return kept
 
 
 class TopicMirror:
@@ -119,10 +135,10 @@ class TopicMirror:
 
         async def mirror(topic: CutTopic) -> None:
             if topic.name not in links:
-                await self._with_fallback(topic, self._create)
+                await (self._without_weakening if topic.name in recopied else self._with_fallback)(topic, self._create)
                 links[topic.name] = Link(topic.topic_id.hex(), self._existing[topic.name].topic_id)
             elif shapes[topic.name] != (self._mirrored or {}).get(topic.name):
-                await self._with_fallback(topic, self._update)
+                await self._without_weakening(topic, self._update)
 
         await for_each(topics, mirror, count_max=CALLS_MAX)
         await journal.write(dropped={}, links=dict(sorted(links.items())))
@@ -147,6 +163,24 @@ class TopicMirror:
             await delete_topics(self._client, self._doomed, dict.fromkeys(self._doomed, _DELETED))
             await self._journal.write(dropped={})
             self._doomed = {}
+
+    async def _without_weakening(
+        self, topic: CutTopic, change: Callable[[CutTopic, int, dict[str, str]], Awaitable[None]]
+    ) -> None:
+        """Change or replace a topic. On the way back, the limits of a smaller cluster must not reach the original."""
+        own = self._existing[topic.name]
+        kept, verb = _kept_settings(topic, own), "keeps"
+        topic = replace(topic, replication_factor=max(topic.replication_factor, own.replication_factor))
+        try:
+            await self._with_fallback(replace(topic, config={**topic.config, **kept}), change)
+        except InvalidConfig:
+            if not kept:
+                raise
+            verb = "cannot keep"  # they contradict what the source has changed since
+            await self._with_fallback(topic, change)
+        if kept:
+            text = f"topic {topic.name!r} {verb} settings that differ from the source's: {', '.join(sorted(kept))}"
+            self.warnings.setdefault(topic.name, text)
 
     async def _with_fallback(
         self, topic: CutTopic, change: Callable[[CutTopic, int, dict[str, str]], Awaitable[None]]

@@ -169,6 +169,7 @@ async def promote(
     defaults to that of the follower. After an interruption, run it again.
     """
     from logcluster.apps import standby
+    from logcluster.apps.standby.journal import read_head
     from logcluster.apps.standby.promoting import FORCE_HINT
     from logcluster.apps.standby.status import DEMOTED
     from logcluster.cli.standby.sources import open_source
@@ -178,8 +179,10 @@ async def promote(
         found, source = await standby.read_status(client), None
         if found.state == "demoted" and not force:
             raise StandbyRefused(DEMOTED.message, hint=DEMOTED.hint)
-        if found.state not in {"none", "promoting", "promoted"}:
-            require_yes(settings, _question(found, is_forced=force), yes=yes)
+        head = await read_head(client) if found.state == "promoting" else None
+        is_resumed = head is not None and head.relies_on_source
+        if is_resumed or found.state not in {"none", "promoting", "promoted"}:
+            require_yes(settings, _question(found, is_forced=force), yes=yes or is_resumed)
             if not force:
                 options = _with_source(found.options, address, source_profile, source_config)
                 try:
@@ -192,7 +195,8 @@ async def promote(
     contents = ", ".join([count_text(len(result.topics), "topic"), *count_texts(result.counts)])
     loss = "not copied"
     if result.cut_time_ms is not None:
-        loss = "copied completely" if result.is_planned else f"copied up to {time_text(result.cut_time_ms)}"
+        is_complete = result.is_planned and source is not None  # otherwise it may have been reopened since
+        loss = "copied completely" if is_complete else f"copied up to {time_text(result.cut_time_ms)}"
         loss += ", as far as it was followed" if found.options.topics or found.options.exclude else ""
     done(settings, asdict(result), f"promoted: {contents}; cluster {result.source_id} was {loss}")
 

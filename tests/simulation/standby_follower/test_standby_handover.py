@@ -1,6 +1,6 @@
 """A promotion leaves nothing behind without saying so, and the old primary takes nothing new."""
 
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support.sim.backups import send, values_of
@@ -8,6 +8,8 @@ from support.sim.mqtt_sessions import MqttCluster
 from support.sim.standby_pair import play, with_standby
 
 from logcluster.apps.standby import ClusterSource, promoting
+from logcluster.apps.standby.plans import Existing
+from logcluster.apps.standby.topics import _kept_settings
 from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.model.errors import NotReady, StandbyDiverged, StandbyRefused, TopicReadOnly
@@ -279,3 +281,88 @@ def test_the_way_back_keeps_a_topic_that_was_frozen_and_then_left_out(recopy):
         assert await values_of(east.client, "left") == [b"only here"]
 
     play(script)
+
+
+async def interrupt_switch(east, west, monkeypatch, step):
+    await create(east, "a")
+    await send(east.client, "a", [b"1"])
+    original = getattr(promoting._Promoter, step)
+
+    async def fail_afterwards(*arguments):
+        await original(*arguments)
+        raise NotReady("down")
+
+    with monkeypatch.context() as patch, pytest.raises(NotReady, match="promotion was interrupted"):
+        patch.setattr(promoting._Promoter, step, fail_afterwards)
+        await switch(east, west)
+
+
+@pytest.mark.parametrize("way", ["prepared", "closed again", "opening"])
+def test_a_resumed_promotion_takes_what_a_reopened_source_has_accepted(way, monkeypatch):
+    async def script(east, west):
+        await interrupt_switch(east, west, monkeypatch, "_open" if way == "opening" else "_complete")
+        await east.promote()
+        token = await prepare(east, "a")
+        if way == "closed again":
+            await send(east.client, "a", [b"2"])
+            await east.admin.alter_topic("a", {"standby.source": "west"})
+        elif way == "opening":
+            with pytest.raises(StandbyRefused, match="begun to open"):
+                await west.promote(east)
+            await west.promote()
+            await west.follow_once(east, recopy=["*"])
+        assert (await west.promote(east)).is_planned
+        assert [one.token for one in await west.admin.transactions.prepared()] == [token]
+        assert await west.committed("a") == await east.committed("a")
+        with pytest.raises(TopicReadOnly):
+            await send(east.client, "a", [b"3"])
+
+    play(script)
+
+
+def test_a_promotion_that_resumes_without_its_source_counts_as_forced(monkeypatch):
+    async def script(east, west):
+        await interrupt_switch(east, west, monkeypatch, "_fence")
+        monkeypatch.setattr(ClusterSource, "cluster_id", AsyncMock(side_effect=NotReady("down")))
+        with pytest.raises(StandbyRefused, match="cannot be reached"):
+            await west.promote(east)
+        promotion = await west.promote()
+        assert not promotion.is_planned and "not contacted" in str(promotion.warnings)
+
+    play(script)
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_the_limits_of_a_small_standby_do_not_reach_the_original(is_forced):
+    async def script(east, west):
+        await create(east, "a", replication_factor=3, config={"min.insync.replicas": 2})
+        await west.follow_once(east)
+        await west.promote(None if is_forced else east)
+        await east.follow_once(west, recopy=["*"])
+        await east.promote(west)
+        assert await east.overrides("a") == {"min.insync.replicas": "2"}
+        assert len((await east.admin.list_topics())["a"].partitions[0].replicas) == 3
+
+    play(script, brokers=3)
+
+
+def test_a_topic_stays_tiered_unless_the_source_turns_that_off():
+    tiered = {"remote.storage.enable": "true", "local.retention.ms": "500"}
+    own = Existing("", 1, {**tiered, "retention.ms": "900"}, 1)
+    for config, kept in (({}, tiered), ({"remote.storage.enable": "false"}, {})):
+        assert _kept_settings(Mock(config=config, replication_factor=1), own) == kept
+
+
+def test_a_resumed_promotion_imports_the_mqtt_sessions_again(monkeypatch):
+    async def main(cluster):
+        async def script(east, west):
+            await interrupt_switch(east, west, monkeypatch, "_complete")
+            await east.promote()
+            await (await cluster.connect("late")).subscribe("t")
+            assert (await west.promote(east)).counts["mqtt_sessions"] == 2
+            await west.admin.mqtt.describe_session("late")
+
+        await (await cluster.connect("early")).subscribe("t")
+        await with_standby(cluster.world, script)
+
+    MqttCluster(brokers=1).run(main)
