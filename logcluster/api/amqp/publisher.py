@@ -53,7 +53,7 @@ class Publisher:
         self._confirms: Confirms[Confirmation] = Confirms()
         self._sole_queues: dict[Confirmation, NamedQueue] = {}
         """For the unresolved writes that carry the only copy of a mandatory message."""
-        self._uncommitted: list[tuple[Incoming, Message, Sequence[NamedQueue]]] = []
+        self._uncommitted: list[tuple[Incoming, Publication, Sequence[NamedQueue]]] = []
         self._uncommitted_bytes = 0
         self._is_closed = False
 
@@ -83,7 +83,7 @@ class Publisher:
             publication.set_reply_to(address)
         queues = context.session.route(exchange, publication.routing_keys, publication.headers)
         if self.is_transactional:
-            self._keep(incoming, publication.message, queues)
+            self._keep(incoming, publication, queues)
             return None
         return self._append(incoming, publication.message, queues)
 
@@ -167,7 +167,7 @@ class Publisher:
             await self.stored()
             self.is_confirming, self._confirms = True, Confirms()
 
-    def _keep(self, incoming: Incoming, message: Message, queues: Sequence[NamedQueue]) -> None:
+    def _keep(self, incoming: Incoming, publication: Publication, queues: Sequence[NamedQueue]) -> None:
         context = self._context
         size_bytes = incoming.size_bytes + MESSAGE_OVERHEAD_BYTES + 8 * len(queues)
         if context.transaction_bytes + size_bytes > TRANSACTION_BYTES_MAX:
@@ -177,7 +177,7 @@ class Publisher:
         if self._totals.transaction_bytes + size_bytes > context.listener.budget.size_bytes_max:
             raise precondition_failed("the uncommitted messages on this broker exceed listeners.request_bytes_max")
         self._count_uncommitted(size_bytes)
-        self._uncommitted.append((incoming, message, queues))
+        self._uncommitted.append((incoming, publication, queues))
 
     def _count_uncommitted(self, change_bytes: int) -> None:
         self._uncommitted_bytes += change_bytes
@@ -192,10 +192,23 @@ class Publisher:
             if not context.gate.is_open():
                 await context.gate.wait()
             await context.link.unclogged()
-            if not self._is_closed and (room := self._append(*entry)) is not None:
+            if not context.session.can_route:
+                await context.session.ready()
+            if not self._is_closed and (room := self._commit_one(*entry)) is not None:
                 await room
         self.rollback()
         await self.stored()
+
+    def _commit_one(
+        self, incoming: Incoming, publication: Publication, queues: Sequence[NamedQueue]
+    ) -> Awaitable[None] | None:
+        """A message arrives with its commit, so it must not have aged, or go to a queue that has been replaced."""
+        session = self._context.session
+        publication.restart_expiration(stamp_ms(self._context.listener.clock))
+        if any(map(session.is_deleted, queues)):
+            current = session.route(incoming.exchange, publication.routing_keys, publication.headers)
+            queues = list({one.name: one for one in (*queues, *current) if not session.is_deleted(one)}.values())
+        return self._append(incoming, publication.message, queues)
 
     def rollback(self) -> None:
         """Drop the transaction's messages."""

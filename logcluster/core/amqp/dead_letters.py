@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 from logcluster.core.amqp import properties as fields
-from logcluster.core.amqp.messages import copy_keys, record_headers, to_delivery
+from logcluster.core.amqp.messages import BCC_HEADER, copy_keys, record_headers, to_delivery
 from logcluster.core.amqp.properties import Properties, join_properties, split_properties, string_of
-from logcluster.core.amqp.tables import decode_value, encode_value
+from logcluster.core.amqp.tables import MalformedData, decode_value, encode_value, join_fields, raw_fields
 from logcluster.model.errors import PreconditionFailed
 from logcluster.model.routing.entries import FieldValue, NamedQueue, Table
 from logcluster.model.routing.messages import DeadLetterReason, Message
@@ -48,10 +48,8 @@ def dead_letter(message: Message, queue: NamedQueue, reason: DeadLetterReason, n
     exchange, routing_key, encoded, body = to_delivery(message, queue.name)
     properties = split_properties(encoded)
     headers = fields.raw_headers_of(properties)
-    try:
-        routing_keys = [routing_key, *copy_keys(headers, b"CC")]
-    except PreconditionFailed:  # a record from another protocol may have any header
-        routing_keys = [routing_key]
+    routing_keys = [routing_key, *_keys_in(headers.get(b"CC"))]
+    blind_copies = dict(message.headers).get(BCC_HEADER)
 
     death: dict[str, FieldValue] = {
         "count": 1,
@@ -69,15 +67,28 @@ def dead_letter(message: Message, queue: NamedQueue, reason: DeadLetterReason, n
         headers.setdefault(f"x-first-death-{name}".encode(), encode_value(death[name]))
         headers[f"x-last-death-{name}".encode()] = encode_value(death[name])
     if queue.options.dead_letter_routing_key is not None:
-        routing_keys = [queue.options.dead_letter_routing_key]
+        routing_keys, blind_copies = [queue.options.dead_letter_routing_key], None
         headers.pop(b"CC", None)
 
     properties = fields.with_raw_headers(properties, headers)
     path = frozenset() if reason == "rejected" else _path_of(message) | {_hashed(queue.name)}
     record = record_headers(queue.options.dead_letter_exchange or "", join_properties(properties), properties)
+    if blind_keys := _keys_in(blind_copies):
+        routing_keys += blind_keys
+        record.append((BCC_HEADER, blind_copies))
     if path:
         record.append((PATH_HEADER, b"".join(sorted(path))))
     return DeadLetter(Message(routing_keys[0].encode(), body, record), routing_keys, properties, path)
+
+
+def _keys_in(encoded: bytes | None) -> list[str]:
+    """The routing keys of a `CC` or `BCC` header. A record from another protocol may have any value there."""
+    if not encoded:
+        return []
+    try:
+        return copy_keys(raw_fields(join_fields({b"CC": encoded})), b"CC")  # `raw_fields` validates it
+    except (PreconditionFailed, MalformedData):
+        return []
 
 
 def _with_death(encoded: bytes | None, death: dict[str, FieldValue]) -> list[FieldValue]:

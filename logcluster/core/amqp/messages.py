@@ -26,6 +26,8 @@ from logcluster.record.expiry import expiry_header
 EXCHANGE_HEADER: Final = "amqp.exchange"
 """Absent for the default exchange."""
 PROPERTIES_HEADER: Final = "amqp.properties"
+BCC_HEADER: Final = "amqp.bcc"
+"""The encoded `BCC` header. Consumers do not receive it, but dead letters are routed by it."""
 KEY_HEADER: Final = b"logcluster.key"
 """The AMQP header that carries the key of a record from another protocol."""
 
@@ -59,13 +61,16 @@ class Publication:
     def __init__(self, exchange: str, routing_key: str, properties: bytes, body: bytes, now_ms: int) -> None:
         self._properties = found = split_properties(properties)
         self.routing_keys = [routing_key]
+        blind_copies = None
         if b"CC" in found.get(fields.HEADERS, b""):
             application = fields.raw_headers_of(found)
             self.routing_keys += copy_keys(application, b"CC") + copy_keys(application, b"BCC")
-            if application.pop(b"BCC", None) is not None:
+            if (blind_copies := application.pop(b"BCC", None)) is not None:
                 self._properties = fields.with_raw_headers(found, application)
                 properties = join_properties(self._properties)
         headers = record_headers(exchange, properties, found)
+        if blind_copies is not None:
+            headers.append((BCC_HEADER, blind_copies))
         if fields.EXPIRATION in found:
             headers.append(expiry_header(now_ms + _expiration_ms(found[fields.EXPIRATION][1:])))
         self.message = Message(routing_key.encode(), body, headers)
@@ -88,11 +93,18 @@ class Publication:
         """Decode the application's headers."""
         return fields.headers_of(self._properties)
 
+    def restart_expiration(self, now_ms: int) -> None:
+        """Count the `expiration` property from this time."""
+        if (text := string_of(self._properties, fields.EXPIRATION)) is not None:
+            self._set_header(*expiry_header(now_ms + _expiration_ms(text)))
+
     def set_reply_to(self, address: str) -> None:
         """Replace the `reply_to` property, for direct reply-to."""
         self._properties[fields.REPLY_TO] = short_string(address.encode())
-        encoded = join_properties(self._properties)
-        headers = [(name, encoded if name == PROPERTIES_HEADER else value) for name, value in self.message.headers]
+        self._set_header(PROPERTIES_HEADER, join_properties(self._properties))
+
+    def _set_header(self, name: str, value: bytes) -> None:
+        headers = [(name, value) if header[0] == name else header for header in self.message.headers]
         self.message = self.message._replace(headers=headers)
 
 

@@ -63,6 +63,31 @@ def test_a_transaction_applies_at_commit_and_a_closed_channel_requeues(urls: lis
         assert (method.redelivered, body) == (True, b"kept")
 
 
+def test_a_commit_reaches_a_queue_that_was_declared_again(urls: list[str]) -> None:
+    with connect(urls[2]) as connection:
+        channel = connection.channel()
+        channel.queue_declare("tx-again")
+        channel.tx_select()
+        channel.basic_publish("", "tx-again", b"kept")
+        channel.queue_delete("tx-again", if_empty=True)
+        channel.queue_declare("tx-again")
+        channel.tx_commit()
+        assert channel.basic_get("tx-again")[2] == b"kept"
+
+
+def test_an_expiration_counts_from_the_commit(urls: list[str], monkeypatch) -> None:
+    with connect(urls[2]) as connection:
+        channel = connection.channel()
+        channel.tx_select()
+        channel.queue_declare("tx-slow")
+        with monkeypatch.context() as patch:
+            patch.setattr("logcluster.api.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() - 3_600_000)
+            channel.basic_publish("", "tx-slow", b"kept", pika.BasicProperties(expiration="600000"))
+            channel.basic_qos()
+        channel.tx_commit()
+        assert channel.basic_get("tx-slow")[2] == b"kept"
+
+
 def test_a_mandatory_message_is_returned_before_its_confirm(urls: list[str]) -> None:
     with connect(urls[0]) as connection:
         channel = connection.channel()

@@ -58,6 +58,22 @@ def test_copies_are_routed_and_blind_copies_are_hidden():
         publish(headers={"CC": "a"})
 
 
+def test_dead_letters_follow_blind_copies_until_their_routing_key_is_replaced():
+    message, routes = publish(headers={"CC": ["a"], "BCC": ["blind"]}).message, []
+    for key in (None, None, "fixed", None):
+        letter = dead_letter(message, queue("q", key), "rejected", NOW_MS)
+        message = letter.message
+        routes.append(letter.routing_keys)
+        assert b"blind" not in to_delivery(message, "q").properties
+    assert routes == [["order.new", "a", "blind"]] * 2 + [["fixed"]] * 2
+
+
+@pytest.mark.parametrize("value", [None, b"", b"?", b"A\xff", b"t\x01", b"l"])
+def test_blind_copies_that_another_producer_has_garbled_are_ignored(value):
+    message = Message(None, b"body", [("amqp.bcc", value)])
+    assert dead_letter(message, queue("q"), "rejected", NOW_MS).routing_keys == ["q"]
+
+
 def test_the_reply_address_and_the_delivery_count_can_be_set():
     publication = publish(reply_to="old", correlation_id="7")
     publication.set_reply_to("new")
