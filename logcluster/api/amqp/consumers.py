@@ -12,7 +12,7 @@ from logcluster.api.amqp import methods
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.deliveries import Deliveries, Source
 from logcluster.api.amqp.errors import AmqpError, ReplyCode, precondition_failed
-from logcluster.api.amqp.prefetch import Window
+from logcluster.api.amqp.prefetch import Window, first_credit
 from logcluster.broker.relay.ports import Consumer, ConsumerOptions
 from logcluster.core.amqp.frames import content_frames
 from logcluster.model.errors import LogClusterError
@@ -96,6 +96,7 @@ class Consumers:
         one = _Subscription(self, tag)
         queue, one.consumer = await self._subscribe(name, one, options, is_no_ack)
         one.window = self._prefetch.add(is_no_ack=is_no_ack)
+        one.window.credit_max = first_credit(queue)
         one.source = Source(queue, one.consumer, one.window)
         self._deliveries.add(one.source)
         self._by_tag[tag] = one

@@ -6,12 +6,24 @@ import sys
 from typing import Final
 
 from logcluster.model.limits import MIB
+from logcluster.model.routing.entries import NamedQueue
 
 CREDIT_FIRST: Final = 16
 """The credit of a consumer until the size of its messages is known."""
 CREDIT_MAX: Final = 1_000
 CREDIT_BYTES_MAX: Final = 4 * MIB
 """Credit is limited whatever the prefetch, because the messages on their way need memory if the socket fills."""
+
+
+def first_credit(queue: NamedQueue) -> int:
+    """Return the most credit that a new consumer of the queue gets.
+
+    A slow start would lose most of a burst if the queue discards messages that have to wait. It would save nothing
+    with a light queue, whose messages are in this broker's memory already.
+    """
+    options = queue.options
+    discards = options.message_ttl_ms == 0 or options.length_max is not None or options.size_bytes_max is not None
+    return CREDIT_MAX if discards or queue.owner is not None else CREDIT_FIRST
 
 
 class Window:

@@ -107,3 +107,19 @@ def test_a_reply_reaches_the_direct_reply_consumer(urls: list[str]) -> None:
         answering.basic_publish("", properties.reply_to, b"pong")
         client.process_data_events(60)
         assert replies == [b"pong"]
+
+
+@pytest.mark.parametrize("arguments", [{"x-message-ttl": 0}, {"x-max-length": 10}])
+def test_a_new_consumer_of_an_exclusive_queue_gets_a_whole_burst(urls: list[str], arguments: dict[str, int]) -> None:
+    with connect(urls[0]) as connection:
+        channel, received = connection.channel(), list[bytes]()
+        name = channel.queue_declare("", exclusive=True, arguments=arguments).method.queue
+        channel.basic_consume(name, lambda *delivery: received.append(delivery[3]), auto_ack=True)
+        channel.tx_select()
+        bodies = [b"%d" % number for number in range(100)]
+        for body in bodies:
+            channel.basic_publish("", name, body)
+        channel.tx_commit()
+        channel.queue_declare(name, passive=True)  # its response follows the deliveries
+        connection.process_data_events(0)
+        assert received == bodies

@@ -59,7 +59,9 @@ class Stock:
         self._group = environment.queues.group(leadership.replica.topic)
         self._driver = self._group.open(leadership)
         self._group.direct_workers[self._driver] = user
-        self._round_count = FIRST_ROUND_COUNT
+        # The first round waits for a write, during which the remaining records with a time to live of 0 may expire.
+        is_immediate = leadership.replica.config.queue_message_ttl_ms == 0
+        self._round_count = ROUND_COUNT_MAX if is_immediate else FIRST_ROUND_COUNT
         self.is_open = False
 
     @property
