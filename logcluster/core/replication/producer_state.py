@@ -27,11 +27,11 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from logcluster.core.replication.transactions import EndedTransaction, OpenTransaction, TransactionStates
-from logcluster.model.errors import CorruptLog, InvalidProducerEpoch, OutOfOrderSequenceNumber
+from logcluster.model.errors import CorruptLog, InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED, PRODUCER_IDS_PER_PARTITION_MAX, SEQUENCE_MAX
 from logcluster.model.probes import probe
-from logcluster.record.control import ControlRecord
+from logcluster.record.control import ControlRecord, ControlType
 
 NO_PRODUCER_ID: Final = -1
 _SEQUENCE_MODULUS: Final = SEQUENCE_MAX + 1
@@ -72,8 +72,8 @@ class ProducerEntry:
     """The state of one producer ID."""
 
     __slots__ = (
-        "batches", "coordinator_epoch", "fenced", "is_pinned", "last_seen_ms", "marker_number", "marker_offset",
-        "producer_epoch",
+        "batches", "committed_after", "coordinator_epoch", "fenced", "is_pinned", "last_seen_ms", "marker_number",
+        "marker_offset", "producer_epoch",
     )  # fmt: skip
 
     def __init__(self, producer_epoch: int, last_seen_ms: int) -> None:
@@ -91,6 +91,13 @@ class ProducerEntry:
         """Where that is."""
         self.marker_number = -1
         """Transactions of this producer epoch up to this number have ended here; -1 if none is known to."""
+        self.committed_after: int | None = None
+        """If the newest marker is known to be a commit, the offset of the marker before it. Not stored."""
+
+    def may_be_aborted(self, batch: ProducerBatch) -> bool:
+        """Whether a batch of the current epoch belongs to a transaction that has ended, and may not have committed."""
+        end_offset = self.marker_offset if self.committed_after is None else self.committed_after
+        return self.marker_number >= 0 and batch.base_offset < end_offset
 
 
 def advance_sequence(sequence: int, count: int) -> int:
@@ -138,6 +145,7 @@ class ProducerStates:
         Raises:
             InvalidProducerEpoch: a newer instance of the producer has written.
             OutOfOrderSequenceNumber: a batch is missing before it, or it is older than the window of five.
+            UnknownProducerId: an aborted transaction may have used its sequence.
         """
         entry = self._entries.get(producer_id)
         if entry is None:
@@ -153,6 +161,9 @@ class ProducerStates:
                 # A producer that keeps its epoch may have written here so long ago that only its last marker is known.
                 return None
             if (batch := _find(batches, base_sequence, record_count)) is not None:
+                if entry.may_be_aborted(batch):
+                    # librdkafka reuses the sequence of a batch that it took for unsent. This error gets it a new epoch.
+                    raise UnknownProducerId("the sequence belongs to an earlier transaction", producer_id=producer_id)
                 return batch
             probe("producer.out_of_order_refused")
             raise OutOfOrderSequenceNumber(
@@ -241,6 +252,7 @@ class ProducerStates:
             self._entries[over_id].is_pinned = False
         entry.coordinator_epoch = max(entry.coordinator_epoch, marker.coordinator_epoch)
         entry.marker_number = max(entry.marker_number, marker.number)
+        entry.committed_after = entry.marker_offset if marker.control_type is ControlType.COMMIT else None
         entry.marker_offset = base_offset
 
     def note_ended(self, producer_id: int, number: int) -> None:

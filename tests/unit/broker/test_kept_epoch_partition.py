@@ -14,6 +14,7 @@ from logcluster.model.errors import (
     InvalidTransactionState,
     LogClusterError,
     OutOfOrderSequenceNumber,
+    UnknownProducerId,
 )
 
 PRODUCER = 7, 0
@@ -140,3 +141,19 @@ async def test_an_epoch_that_is_used_up_writes_nothing_any_more() -> None:
     assert await send(broker, b"c", 2) is InvalidProducerEpoch
     assert not (await broker.end("commit", producer=PRODUCER, number=1)).code
     assert await broker.read() == [b"a"]
+
+
+@pytest.mark.parametrize("then", ["nothing", "empty commit", "restart"])
+async def test_a_record_with_the_sequence_of_an_aborted_one_is_not_confirmed(then: str) -> None:
+    broker = Broker()
+    await send(broker, b"aborted", 0)
+    await broker.end("abort", producer=PRODUCER, number=0)
+    if then == "empty commit":
+        await broker.end("commit", producer=PRODUCER, number=1)
+    elif then == "restart":
+        end = broker.partition.log.log_end_offset
+        broker.partition.log.write_producer_snapshot(end, broker.partition.producers.encode_snapshot(end))
+        broker.restart()
+        broker.lead()
+    broker.coordinator.number = 2
+    assert await send(broker, b"new", 0) is UnknownProducerId
