@@ -9,7 +9,13 @@ from typing import Final
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.state import StateRestore, sections
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
-from logcluster.apps.backup.state.definitions import delete_outdated_exchanges, read_definitions, restore_definitions
+from logcluster.apps.backup.state.definitions import (
+    HIDDEN,
+    delete_outdated_bindings,
+    delete_outdated_exchanges,
+    read_definitions,
+    restore_definitions,
+)
 from logcluster.apps.backup.state.outcomes import Outcomes, PartitionRestore
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.routing.entries import with_topics
@@ -470,6 +476,8 @@ class _Promoter:
             saved = await read_definitions(self._read_section)
             definitions = with_topics(saved, set(sealed), with_all_exchanges=self._is_whole_cluster)
             await delete_outdated_exchanges(self._client.admin.routing, definitions)  # from its time as a primary
+            if HIDDEN not in self._journal.head.warnings:
+                await delete_outdated_bindings(self._client.admin.routing, definitions)
             self._counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
         queues = [queue for name, queue in (await read_cloud_queues(self._read_section)).items() if name in sealed]
         self._counts |= await restore_cloud_queues(self._context, queues, self._warnings, self._token)

@@ -36,6 +36,21 @@ def test_a_promotion_replaces_an_outdated_exchange_that_no_other_queue_uses(own_
     play(script)
 
 
+def test_a_binding_that_the_new_primary_has_removed_stays_removed_after_the_way_back():
+    async def script(primary, standby):
+        await declare(primary, "topic", "dead")
+        kept = Binding(source="dlx", destination="dead", routing_key="kept")
+        await primary.admin.routing.bind(kept)
+        await standby.follow_once(primary)
+        await standby.promote(primary)
+        await standby.admin.routing.unbind(Binding(source="dlx", destination="dead", routing_key="job.*"))
+        await primary.follow_once(standby)
+        await primary.promote(standby)
+        assert [one.routing_key for one in (await primary.admin.routing.definitions()).bindings] == ["kept"]
+
+    play(script)
+
+
 def test_a_planned_promotion_does_not_leave_the_mqtt_sessions_behind():
     async def script(primary, standby):
         await standby.follow_once(primary)

@@ -13,7 +13,15 @@ from google.protobuf.message import DecodeError
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
-from logcluster.apps.routing.entries import CatalogEntry, declarable, entries_of, key_of, upstream_of, with_topics
+from logcluster.apps.routing.entries import (
+    CatalogEntry,
+    declarable,
+    ends_of,
+    entries_of,
+    key_of,
+    upstream_of,
+    with_topics,
+)
 from logcluster.apps.routing.requests import declare, in_order
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.equivalence import check_same_exchange
@@ -114,6 +122,16 @@ async def delete_outdated_exchanges(routing: RoutingAdmin, definitions: Definiti
         except PreconditionFailed:
             if key_of(exchange) not in shared and not present.is_partial:
                 await routing.delete_exchange(exchange.name, virtual_host=exchange.virtual_host)
+
+
+async def delete_outdated_bindings(routing: RoutingAdmin, definitions: Definitions) -> None:
+    """Delete the other bindings between these entries, which would keep messages from an alternate exchange."""
+    present, wanted = await routing.definitions(), set(map(key_of, entries_of(definitions)))
+    shared = upstream_of(present, set(map(key_of, present.queues)) - wanted)
+    for binding in () if present.is_partial else present.bindings:
+        source, destination = ends_of(binding)
+        if key_of(binding) not in wanted and {source, destination} <= wanted and destination not in shared:
+            await routing.unbind(binding)
 
 
 def _counts(entries: list[CatalogEntry]) -> dict[str, int]:
