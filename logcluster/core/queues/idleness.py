@@ -11,6 +11,8 @@ from typing import Final
 from logcluster.model.queues import QueueProgress
 
 IDLE_MS_MAX: Final = 7 * 24 * 3_600 * 1_000
+ABSENCE_MS: Final = 5 * 60 * 1_000
+"""A receiver by lease has no session, so it counts as present for this long after its lease would end."""
 
 
 class Idleness:
@@ -24,7 +26,7 @@ class Idleness:
         is_changed: since it was written.
     """
 
-    __slots__ = ("expired_count", "idle_ms_max", "is_changed", "is_time_certain", "since_ms")
+    __slots__ = ("_attended_until_ms", "expired_count", "idle_ms_max", "is_changed", "is_time_certain", "since_ms")
 
     def __init__(self, progress: QueueProgress, idle_ms_max: int) -> None:
         self.idle_ms_max = idle_ms_max
@@ -32,6 +34,11 @@ class Idleness:
         self.expired_count = progress.idle_expired_count
         self.is_changed = False
         self.is_time_certain = True
+        self._attended_until_ms = 0
+
+    def expect_worker(self, wall_ms: int) -> None:
+        """A worker without a session is likely to ask for records by this time."""
+        self._attended_until_ms = max(self._attended_until_ms, wall_ms + ABSENCE_MS)
 
     def begin(self, wall_ms: int) -> None:
         """The queue is idle now; it may have been before."""
@@ -51,6 +58,6 @@ class Idleness:
 
     def is_abandoned(self, wall_ms: int, expired_count_max: int) -> bool:
         """Whether the queue has been idle for too long, or has dead-lettered too many records while idle."""
-        if not self.since_ms or not self.is_time_certain:
+        if not self.since_ms or not self.is_time_certain or wall_ms < self._attended_until_ms:
             return False
         return wall_ms - self.since_ms >= self.idle_ms_max or self.expired_count >= expired_count_max

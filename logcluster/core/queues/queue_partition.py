@@ -103,6 +103,8 @@ class QueuePartitionState:
         )
         self._first_partition_count = progress.first_partition_count
         self._idleness = Idleness(progress, idle_ms_max)
+        if progress.session_count or progress.lease_key:  # they have yet to find this leader
+            self._idleness.expect_worker(progress.idle_since_ms or wall_ms)
         self.message_ttl_ms = progress.message_ttl_ms
         self.log_start_offset = 0
         self._expiring_offset = 0
@@ -387,6 +389,7 @@ class QueuePartitionState:
 
     def lease(self, count_max: int, duration_ms: int, attempt: int, now_ms: int, wall_ms: int) -> list[Lease]:
         """Lease available records, in offset order. A repeated `attempt` other than 0 gets its leases again."""
+        self._idleness.expect_worker(wall_ms + duration_ms)
         may_deliver = self._may_deliver(now_ms, wall_ms)
         self._idleness.end()
         if attempt and (repeated := self.leases.repeat(attempt, duration_ms, now_ms, wall_ms)):
