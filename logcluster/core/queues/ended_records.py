@@ -140,7 +140,7 @@ class EndedRecords:
 
     def track_idleness(self, wall_ms: int) -> None:
         """Note whether a worker can acquire records. With 0 for the time, idleness can only end."""
-        if self._locks.sessions and not self._policy.is_paused:
+        if (self._locks.sessions or self._locks.leases.held_count) and not self._policy.is_paused:
             self._idleness.end()
         elif wall_ms:
             self._idleness.begin(wall_ms)
