@@ -420,7 +420,7 @@ class Producer(Generic[Value, Key]):
         deliver_at_ms = timing.resolve(now_ms)
         value, key, pairs, partition = checked_record(topic, value, key, headers, partition)
         if timing.ttl_ms is not None:
-            pairs = [*pairs, expiry_header((deliver_at_ms or now_ms) + timing.ttl_ms)]
+            pairs = [*pairs, expiry_header(max(deliver_at_ms or 0, now_ms) + timing.ttl_ms)]
         if timing.priority is not None:
             pairs = [*pairs, priority_header(timing.priority)]
         message_id = timing.message_id

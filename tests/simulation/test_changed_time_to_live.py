@@ -80,3 +80,13 @@ def test_a_named_queue_does_not_judge_a_job_by_the_producers_timestamp(topic, va
             assert not await queue.read(1, timeout_ms=10_000)
 
     backups.play(script)
+
+
+def test_a_delivery_time_in_the_past_does_not_shorten_the_time_to_live():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1)
+        await backups.send(client, "t", [b"kept"], deliver_at_ms=world.driver.clock.now_ms() - 60_000, ttl_ms=30_000)
+        async with client.queue("t", group="g") as queue:
+            assert [job.value for job in await queue.read(1, timeout_ms=3_000)] == [b"kept"]
+
+    backups.play(script)
