@@ -202,6 +202,8 @@ class Leases:
                 return False
             self._locks.drop(history.offset)
             return True
+        if not history.delivery_count:  # the receipt is from before a rollback, which has reused the offset
+            return False
         is_decided_elsewhere = history.end_reason is not None or history.transaction is not None
         if late == "never" or is_decided_elsewhere or history.offset in self._locks.held:
             return False
