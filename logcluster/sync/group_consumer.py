@@ -84,7 +84,7 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
 
         Args:
             offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
-                including the current one.
+                including the current one. With concurrent handlers, it is the first unfinished record.
             metadata: A string to store with each offset.
 
         Returns:

@@ -44,6 +44,7 @@ class Deliveries:
         is_outdated: the application's current records will be delivered again, or belong to another member.
         lost: lost partitions whose records might be part of the next transactional commit.
         lost_count: how often a partition was lost that had sequentially delivered, unprocessed records.
+        pending_take_back: the argument of `take_back_unless_retried`, until that is decided.
         on_processed: called when the application has processed records.
     """
 
@@ -78,6 +79,7 @@ class Deliveries:
         self.lost: set[TopicPartition] = set()
         self.lost_count = 0
         self._is_in_transaction = False
+        self.pending_take_back: Mapping[PartitionState, int] | None = None
 
     def _note_progress(self) -> None:
         self.on_processed()
@@ -233,6 +235,8 @@ class Deliveries:
         self._current = ()
         if self._unprocessed:
             self._unprocessed = {}
+        if self.pending_take_back is not None:
+            self.take_back(self.pending_take_back)
         self.is_outdated = False
         if self.lost and not self.is_transactional:
             self.lost = set()
@@ -312,6 +316,18 @@ class Deliveries:
         confirmed, moves = self._confirmed.get(state, (0, -1))
         return limit if limit is None or moves != state.moves else max(limit, confirmed)
 
+    def seen_offset(self, state: PartitionState, *, includes_handled: bool = False) -> int | None:
+        """The position, without the records that wait for a handler or that a `read` is still collecting.
+
+        Args:
+            includes_handled: the record that the only handler is working on counts.
+        """
+        self.settle()
+        first = self.first_unprocessed(state) if self.since_ms is None else self.singly.first_unprocessed(state)
+        if first is None or state.position is None:
+            return state.position
+        return min(state.position, first + (includes_handled and self.singly.is_last_started(state, first)))
+
     def confirm(self, state: PartitionState, offset: int) -> None:
         """The application says itself that everything below `offset` is processed."""
         self._confirmed[state] = offset, state.moves
@@ -345,9 +361,9 @@ class Deliveries:
         """Where to go on behind all that was delivered, for the partitions in which that is not committed."""
         self.settle()
         return {
-            state: state.position
+            state: offset
             for state, committed in self._returns.items()
-            if state.position is not None and state.position != committed
+            if (offset := self.seen_offset(state)) is not None and offset != committed
         }
 
     def _has_uncommitted(self, state: PartitionState) -> bool:
@@ -370,7 +386,7 @@ class Deliveries:
             kept: what lies below these offsets does not.
         """
         self.settle()
-        is_outdated = False
+        is_outdated, self.pending_take_back = False, None
         for state, committed in self._returns.items():
             offset = kept.get(state, committed)
             if state.position != offset:
@@ -380,6 +396,12 @@ class Deliveries:
                 state.not_before_ms = 0  # an error that was met behind is met again
                 self._last_offsets.pop(state, None)
         self.is_outdated = (self.is_outdated or is_outdated) and self.since_ms is not None
+
+    def take_back_unless_retried(self, kept: Mapping[PartitionState, int]) -> None:
+        """As `take_back`, when the application asks for more records. Until then, it can still commit these."""
+        self.pending_take_back = kept
+        if self._state is not None:
+            self.discard(self._state)  # a loop would go through the buffer without asking
 
     def left_place(self, state: PartitionState, *, is_gone: bool = False) -> None:
         """The partition goes on elsewhere; an abort of the open transaction leads back, if the old place is there."""
@@ -444,6 +466,10 @@ class SingleDeliveries:
         begun = self._last_started.get(state, -1)
         for offset in [offset for offset in self._unprocessed.get(state, ()) if offset > begun]:
             self.released(state, offset)
+
+    def is_last_started(self, state: PartitionState, offset: int) -> bool:
+        """Whether this is the latest record of a partition that a handler has received, and it is still open."""
+        return self._last_started.get(state) == offset and offset in self._unprocessed.get(state, ())
 
     def is_finishing(self, state: PartitionState) -> bool:
         """Is a record that fails not to be tried again?"""

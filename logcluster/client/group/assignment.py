@@ -293,7 +293,8 @@ class Assignment(PartitionSource):
         while any(self._deliveries.is_busy(state) for state in states):
             self._has_progress.clear()
             await self._has_progress.wait()
-        await self._commit_processed(partitions)
+        if self._options.auto_commit_interval_ms is not None:
+            await self._commit_processed(partitions)
         await _call(self._options.on_revoked, self._names(partitions))
         self._drop(partitions)
         reported = {state.topic: state.raised_error for state in states if state.raised_error is not None}

@@ -187,7 +187,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
 
         Args:
             offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
-                including the current one.
+                including the current one. With concurrent handlers, it is the first unfinished record.
             metadata: A string to store with each offset.
 
         Returns:
@@ -209,9 +209,12 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
                 hint="use `await txn.commit_offsets(consumer)`",
             )
         if offsets is None:
-            self._deliveries.settle()
-            states = self._subscription.states
-            wanted = {state: state.position for state in states if state.position is not None}
+            is_handler = self._processing is not None and self._processing.is_asked_by_only_handler()
+            wanted = {
+                state: offset
+                for state in self._subscription.states
+                if (offset := self._deliveries.seen_offset(state, includes_handled=is_handler)) is not None
+            }
         else:
             wanted = {self._state(key): offset for key, offset in offsets.items()}
         await self._assignment.commit(wanted, metadata=metadata)

@@ -71,7 +71,7 @@ class ConsumerGroupOptions(TypedDict, total=False):
     on_revoked: Hook
     """Called with the list of partitions that are revoked or were lost.
 
-    Processed records are committed before a revocation. May be a coroutine function.
+    With automatic commits, processed records are committed first. May be a coroutine function.
     """
     rack_id: str
     """The rack of the member, which is reported to the coordinator. It and `rack` default to each other."""

@@ -95,6 +95,10 @@ class Processing:
         """Does a handler run this, which nobody can wait for here?"""
         return asyncio.current_task() in self._workers or (self._runner is not None and self._runner.is_caller)
 
+    def is_asked_by_only_handler(self) -> bool:
+        """As `is_asked_by_handler`, if no other handler can be running."""
+        return len(self._queues) == 1 and self.is_asked_by_handler()
+
     async def wait_until_over(self) -> None:
         """Wait for the handlers that run, of a consumer that stops; those that take too long are cancelled."""
         try:

@@ -56,6 +56,10 @@ class TransactionalOffsets:
         self._deliveries.is_transactional = True
         self._deliveries.take_back(self._held_back)
 
+    def not_added(self) -> None:
+        """A transaction has failed before it named any consumer. It was probably meant for the current records."""
+        self._deliveries.take_back_unless_retried(self._held_back)
+
     async def commit(
         self,
         transaction: TransactionIdentity,
@@ -83,6 +87,7 @@ class TransactionalOffsets:
         """
         self.bind()
         deliveries = self._deliveries
+        deliveries.pending_take_back = None
         if deliveries.lost:
             names = ", ".join(str(name) for name in sorted(deliveries.lost))
             raise PartitionNotAssigned(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
 
 from logcluster.client.context import Context
 from logcluster.client.misuse import is_misuse, misuse
@@ -23,6 +24,7 @@ from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction_to_message
 
 if TYPE_CHECKING:
+    from logcluster.client.group.transactional_offsets import TransactionalOffsets
     from logcluster.client.transactions.transaction import Transaction
 
 logger = logging.getLogger("logcluster.client")
@@ -38,6 +40,7 @@ class Instance:
     Attributes:
         current: the open transaction.
         doubtful: a transaction whose commit got no response.
+        consumers: those that have taken part in its transactions.
         prepared: the prepared records, if the id is a token and the instance has started.
 
     Args:
@@ -48,6 +51,7 @@ class Instance:
         self.transactional_id = transactional_id
         self.current: Transaction[Any, Any] | None = None
         self.doubtful: Transaction[Any, Any] | None = None
+        self.consumers: WeakKeyDictionary[TransactionalOffsets, None] = WeakKeyDictionary()
         self.prepared = pb.PreparedRecords()
         self._is_prepared = is_prepared
         self._timeout_ms = timeout_ms

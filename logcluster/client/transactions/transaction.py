@@ -149,6 +149,7 @@ class Transaction(Producer[Value, Key]):
         except BaseException:
             self._state = "abort"
             self._instance.release(self, unused=self._identity)
+            self._rewind_earlier_consumers()
             await self._stop()
             raise
         self._accumulator.set_identity(self._identity.producer_id, self._identity.producer_epoch)
@@ -172,7 +173,7 @@ class Transaction(Producer[Value, Key]):
 
     def _take_part(self, consumer: GroupConsumer) -> TransactionalOffsets:
         offsets = offsets_of(consumer, context=self._context)
-        self._offsets[offsets] = None
+        self._offsets[offsets] = self._instance.consumers[offsets] = None
         return offsets
 
     def _refusal(self) -> InvalidTransactionState:
@@ -557,3 +558,11 @@ class Transaction(Producer[Value, Key]):
         assert outcome is not None
         for offsets in self._offsets:
             await offsets.ended(outcome)
+        if outcome == "abort":
+            self._rewind_earlier_consumers()
+
+    def _rewind_earlier_consumers(self) -> None:
+        """A loop that fails before `commit_offsets` and reads on would otherwise commit past its records."""
+        if self._consumer is None and not (self._offsets or self._will_prepare):
+            for offsets in self._instance.consumers:
+                offsets.not_added()

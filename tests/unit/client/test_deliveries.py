@@ -446,6 +446,7 @@ def test_an_abort_leads_to_where_reading_began_or_to_what_is_committed() -> None
     deliveries.begin_transaction()
     assert deliveries.uncommitted() == {}
     assert offsets(deliveries.take(2)) == [5, 6]
+    deliveries.arrived(0)
     assert deliveries.uncommitted() == {state: 9}
     deliveries.end_transaction("abort")
     assert (state.position, deliveries.has_ready, deliveries.uncommitted()) == (5, False, {})
