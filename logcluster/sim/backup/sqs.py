@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from logcluster.broker.cloud import moves
 from logcluster.sim.backup.waiting import until_none_missing
 from logcluster.sim.workload.sqs.book import Queue
 from logcluster.sim.workload.sqs.client import Shared, SqsClient, address
@@ -37,9 +38,16 @@ class SqsMessages:
         clients = {queue: SqsClient(shared, f"restored-{queue.name}") for queue in queues}
         for queue, client in clients.items():
             client.process.spawn(_drain(client, queue, found), name="sqs")
-        lost = await until_none_missing(
-            restored, lambda: [f"{one} in queue {one.queue.name}" for one in owed if one.number not in found]
-        )
+
+        def missing() -> list[str]:
+            return [f"{one} in queue {one.queue.name}" for one in owed if one.number not in found]
+
+        # A move task is not restored, but its leases are, and they hide their messages until they end.
+        unhidden_ms = int(self._end_ms) + moves.LEASE_MS
+        lost = await until_none_missing(restored, missing)
+        if lost and all(one.queue.is_moved for one in owed if one.number not in found):
+            await restored.sleep_ms(max(0, unhidden_ms - restored.now_ms))
+            lost = await until_none_missing(restored, missing)
         for client in clients.values():
             client.process.kill()
         return len(owed), lost
