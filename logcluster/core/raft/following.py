@@ -1,24 +1,32 @@
 """The follower's side of replication (Raft paper §5.3, §7): match, truncate, append, commit, install.
 
 A successful response promises durability, so it is sent after all entries that it covers are on disk. Entries at
-or below the local commit index are the same on every later leader and are never compared again.
+or below the local commit index are the same on every later leader, unless a majority has lost them from its disks.
 """
 
 from __future__ import annotations
 
+from itertools import chain
+
 from logcluster.core.raft.messages import AppendRequest, AppendResponse, Entry, SnapshotRequest, SnapshotResponse
 from logcluster.core.raft.roles import Leader
 from logcluster.core.raft.state import ReplicaState
+from logcluster.model.errors import CorruptLog
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
 
 
 def on_append_request(state: ReplicaState, request: AppendRequest, causality_id: int) -> None:
-    """Bring the log in line with the leader's, or say where they may agree."""
+    """Bring the log in line with the leader's, or say where they may agree.
+
+    Raises:
+        CorruptLog: the leader contradicts a committed entry; the node must stop.
+    """
     if not _follow(state, term=request.term, leader_id=request.leader_id):
         probe("raft.append.refused_old_leader")
         _answer(state, request, causality_id, success=False)
         return
+    _check_committed(state, request)
     if request.prev_log_index > state.commit_index:
         own_term = state.log.term_at(request.prev_log_index)
         if own_term is None:
@@ -66,6 +74,20 @@ def _follow(state: ReplicaState, *, term: int, leader_id: int) -> bool:
     )
     state.become_follower(term=term, leader_id=leader_id)
     return True
+
+
+def _check_committed(state: ReplicaState, request: AppendRequest) -> None:
+    """Appending the entries of another history would leave a log that no node can replay."""
+    entries = ((entry.index, entry.term) for entry in request.entries)
+    for index, term in chain([(request.prev_log_index, request.prev_log_term)], entries):
+        if index > state.commit_index:
+            return
+        if (own_term := state.log.term_at(index)) not in (None, term):
+            raise CorruptLog(
+                f"the quorum has lost committed metadata: entry {index} has term {own_term} on this voter, but term "
+                f"{term} on the leader, node {request.leader_id}",
+                hint='keep this node stopped, and see "The quorum has lost committed metadata" in docs/recovery.md',
+            )
 
 
 def _take(state: ReplicaState, entries: tuple[Entry, ...]) -> None:
