@@ -7,6 +7,7 @@ idle topic.
 
 from __future__ import annotations
 
+import errno
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -269,15 +270,13 @@ async def _copy(
     from logcluster.runtime.clock import SystemClock
 
     clock = SystemClock()
-    output = sys.stdout.buffer
     count = 0
     last_ms = clock.monotonic_ms()
     poll_ms = POLL_MS if silence_ms_max is None else max(1, min(POLL_MS, silence_ms_max))
     async for batch in consumer.batches(max_records=BATCH_RECORDS_MAX, max_wait_ms=poll_ms):
         records = await selector.select(consumer, batch) if selector is not None and batch else batch
         if records:
-            output.write(b"".join([format_record(record) for record in records]))
-            output.flush()
+            _write(b"".join([format_record(record) for record in records]))
             count += len(records)
             if selector is not None and selector.is_finished:
                 return
@@ -297,6 +296,17 @@ async def _copy(
                 ),
                 printed=count,
             )
+
+
+def _write(data: bytes) -> None:
+    """Write all bytes. With PYTHONUNBUFFERED the output is a raw file, whose writes a signal can cut short."""
+    output, rest = sys.stdout.buffer, memoryview(data)
+    while rest:
+        size_bytes: int | None = output.write(rest)
+        if size_bytes is None:
+            raise BlockingIOError(errno.EAGAIN, "standard output is non-blocking and full")
+        rest = rest[size_bytes:]
+    output.flush()
 
 
 async def _range(client: Client, options: ConsumeOptions) -> _Range:

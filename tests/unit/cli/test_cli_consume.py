@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 import os
 import sys
@@ -224,3 +225,21 @@ def test_format_json_is_a_template_and_says_so(cluster):
 
     assert shown.stdout == "json"
     assert "for JSON, use -o json" in shown.stderr
+
+
+async def test_a_short_write_to_unbuffered_output_is_continued(cluster, monkeypatch):
+    written = bytearray()
+
+    class Interrupted(io.RawIOBase):
+        def writable(self):
+            return True
+
+        def write(self, data):
+            written.extend(data[:1])
+            return 1
+
+    async with cluster.client() as client, client.consumer("t", start="earliest", until="end") as consumer:
+        with monkeypatch.context() as patch:
+            patch.setattr(sys, "stdout", io.TextIOWrapper(Interrupted(), write_through=True))
+            await consume_module._copy(consumer, lambda record: record.value + b"\n", None)
+    assert len(written.splitlines()) == 14
