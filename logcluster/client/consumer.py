@@ -516,6 +516,8 @@ class Consumer(Generic[Value_co, Key_co]):
                 InvalidRequest("the consumer is not open", hint="use `async with client.consumer(...) as consumer`")
             )
         await find_positions(self._fetcher, [state for state, _ in targets], context=self._context)
+        for state, _ in targets:
+            self._deliveries.sought(state)
         self._fetcher.pump()
 
     def pause(self, *partitions: PartitionKey) -> None:

@@ -25,7 +25,7 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
 
     A record counts as processed when the application requests the next one, or leaves the block without an exception.
     Processed records are committed periodically, before a partition moves to another member, and on close. Every record
-    is therefore processed at least once.
+    is therefore processed at least once. Read from one task at a time; for concurrency, use `process`.
     """
 
     _target: _GroupConsumer[Value_co, Key_co]
@@ -84,7 +84,8 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
 
         Args:
             offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
-                including the current one. With concurrent handlers, it is the first unfinished record.
+                including the current one. With concurrent handlers, and in `on_assigned` or `on_revoked`, it is the
+                first unfinished record.
             metadata: A string to store with each offset.
 
         Returns:

@@ -311,7 +311,7 @@ class BlockingTransaction(BlockingProducer[Value, Key], of=_Transaction):
         """Add the offsets of a group consumer to the transaction.
 
         From then on, the consumer commits only through transactions. This call is unnecessary if the consumer was
-        passed to `Producer.transaction`.
+        passed to `Producer.transaction`; if it names `offsets` nevertheless, only those are committed.
 
         Args:
             consumer: An open group consumer of the same cluster.

@@ -95,3 +95,152 @@ def test_an_abort_before_the_offsets_were_added_skips_and_repeats_nothing(attemp
         assert done == VALUES
 
     play(script)
+
+
+def test_a_commit_in_a_hook_leaves_the_records_of_a_block_that_fails():
+    async def script(client):
+        consumer = client.consumer("t", group="g", auto_commit_interval_ms=None, on_revoked=lambda _: consumer.commit())
+        with suppress(KeyError):
+            async with consumer:
+                await consumer.read(2)
+                await consumer.read(2)
+                raise KeyError
+        assert await committed_count(client) == 2
+
+    play(script)
+
+
+def test_a_commit_in_a_hook_leaves_the_current_records_of_other_partitions():
+    async def script(client):
+        first = client.consumer("t", group="g", auto_commit_interval_ms=None, on_revoked=lambda _: first.commit())
+        async with first:
+            await first.read(12)
+            await first.seek(0, partition=0)
+            await first.read(3)
+            async with manual(client):
+                await asyncio.sleep(10)
+                offsets = await client.admin.groups.offsets("g")
+                assert first.assignment == [("t", 0)]
+                assert (offsets["t", 0].offset, offsets["t", 1].offset) == (0, 6)
+
+    play(script, partitions=2)
+
+
+@pytest.mark.parametrize(("ending", "expected"), [("raises", 2), ("cancelled", 2), ("runs", 2), ("returns", 4)])
+def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished(ending, expected):
+    async def script(client):
+        async def work():
+            await consumer.read(2)
+            await consumer.read(2)
+            if ending == "raises":
+                raise KeyError
+            if ending != "returns":
+                await asyncio.sleep(1_000)
+
+        async with client.consumer("t", group="g") as consumer:
+            task = asyncio.ensure_future(work())
+            await asyncio.sleep(10)
+            if ending == "cancelled":
+                task.cancel()
+                await asyncio.wait([task])
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+        assert await committed_count(client) == expected
+
+    play(script)
+
+
+def test_two_tasks_that_read_one_member_are_warned_once(caplog):
+    async def script(client):
+        async with client.consumer("t", group="g", start="latest") as consumer:
+            await consumer.read(1, timeout_ms=5_000)
+            assert "several tasks" not in caplog.text
+            await asyncio.gather(*(consumer.read(1, timeout_ms=100) for _ in range(3)))
+        assert caplog.text.count("several tasks") == 1
+
+    play(script)
+
+
+def test_a_partition_that_moves_before_its_first_commit_keeps_its_start():
+    async def script(client):
+        def latest():
+            return client.consumer("t", group="g", start="latest", auto_commit_interval_ms=None)
+
+        async with latest() as first, client.producer() as producer:
+            await first.read(1, timeout_ms=5_000)
+            for index in range(2):
+                await producer.send_many("t", VALUES, partition=index)
+            assert len(await first.read(12)) == 12
+            await first.read(1, timeout_ms=100)
+            async with latest() as second:
+                assert [record.value for record in await second.read(6, timeout_ms=20_000)] == VALUES
+
+    play(script, partitions=2)
+
+
+def test_a_record_that_a_handler_seeks_back_to_is_handled_again():
+    async def script(client):
+        handled = []
+
+        async def handle(record):
+            handled.append(record.value)
+            if handled == VALUES[:4]:
+                await consumer.seek(record.offset, partition=0)
+                await asyncio.sleep(1)
+
+        async with client.consumer("t", group="g") as consumer:
+            asyncio.get_running_loop().call_later(20, consumer.stop)
+            await consumer.process(handle)
+        assert handled == VALUES + VALUES[3:]
+        assert await committed_count(client) == 6
+
+    play(script)
+
+
+def test_the_end_of_a_transaction_does_not_overrule_explicit_offsets():
+    async def script(client):
+        async with manual(client) as consumer, client.producer(transactional_id="x") as producer:
+            record = (await consumer.read(12))[0]
+            async with producer.transaction(consumer) as transaction:
+                await transaction.commit_offsets(consumer, {record.partition: record.offset + 1})
+            await asyncio.sleep(1)
+            assert await committed_count(client) == 1
+            async with producer.transaction(consumer):
+                pass
+        await asyncio.sleep(1)
+        assert await committed_count(client) == 12
+
+    play(script, partitions=2)
+
+
+@pytest.mark.parametrize(("target", "more", "expected"), [(4, 1, b"2"), (4, 0, b"2"), (0, 0, b"0")])
+def test_an_abort_returns_the_records_that_were_read_before_a_seek(target, more, expected):
+    async def script(client):
+        async with manual(client) as consumer, client.producer(transactional_id="x") as producer:
+            await consumer.read(2)
+            async with producer.transaction(consumer):
+                pass
+            await consumer.read(1)
+            await consumer.seek(target)
+            await consumer.read(more)
+            async with producer.transaction(consumer) as transaction:
+                await transaction.abort()
+            assert (await consumer.read(1))[0].value == expected
+
+    play(script)
+
+
+def test_a_cancelled_handler_that_raises_another_error_is_not_skipped():
+    async def script(client):
+        async def handle(_record):
+            try:
+                await asyncio.sleep(1_000)
+            except asyncio.CancelledError:
+                raise ConnectionError from None
+
+        async with client.consumer("t", group="g") as consumer:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(consumer.process(handle, on_error="skip"), 10)
+        assert await committed_count(client) == 0
+
+    play(script)

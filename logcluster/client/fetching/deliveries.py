@@ -14,6 +14,7 @@ records that the application still holds are then outdated, and must not enter t
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Final
@@ -60,7 +61,7 @@ class Deliveries:
         self._is_looping = False
         """The application has the record that the batch gave last."""
         self._elsewhere: tuple[PartitionState | None, int] = (None, 0)
-        """The partition that a loop in another thread reads, and where in the batch it began."""
+        """The partition that a loop in another thread reads of this batch, and where in the batch it began."""
         self._is_elsewhere = False
         """That loop has the current records."""
         self._current: Sequence[ConsumerRecord] | RecordColumns = ()
@@ -104,6 +105,7 @@ class Deliveries:
             self.records_left -= len(columns)
         self._batch = ReadyBatch(columns)
         self._state = state
+        self._elsewhere = None, 0
         self._next_offset = next_offset
         if not columns:
             self.settle()
@@ -182,10 +184,8 @@ class Deliveries:
         """So many records the loop in another thread has seen, and is over: one that it took besides comes again."""
         state, begun = self._elsewhere
         if state is not None and begun + count < self._batch.delivered_count:
-            offset = self._batch.offsets[begun + count]
-            self.discard(state)
             self._free(1)
-            state.go_back(offset)
+            self._go_back(state, {state.moves: self._batch.offsets[begun + count]})
 
     def take(self, count_max: int | None) -> list[ConsumerRecord]:
         """Take records of one partition to deliver them in a row; none if none are ready."""
@@ -291,7 +291,7 @@ class Deliveries:
         offset = firsts.get(state.moves)
         if offset is not None and state.position is not None:  # else the user has gone elsewhere meanwhile
             self.discard(state)
-            state.go_back(offset)
+            state.go_back(min(offset, state.position))  # an aborted transaction may have taken back more
 
     # What is processed.
 
@@ -341,6 +341,10 @@ class Deliveries:
     def note_committed(self, state: PartitionState, offset: int) -> None:
         """The group goes on from `offset` if this consumer does not."""
         self._committed[state] = self._returns[state] = offset
+
+    def start_to_commit(self, state: PartitionState) -> int | None:
+        """Where reading began, if the group has no offset for the partition yet."""
+        return None if state in self._committed else self._returns.get(state, state.position)
 
     def to_commit(self, state: PartitionState) -> int | None:
         """What to commit of a partition; None: nothing that is not committed already."""
@@ -404,10 +408,15 @@ class Deliveries:
             self.discard(self._state)  # a loop would go through the buffer without asking
 
     def left_place(self, state: PartitionState, *, is_gone: bool = False) -> None:
-        """The partition goes on elsewhere; an abort of the open transaction leads back, if the old place is there."""
-        if is_gone or not self._is_in_transaction:
+        """The partition goes on elsewhere. An abort leads back to its uncommitted records, unless they are gone."""
+        if is_gone or not (self._is_in_transaction or self._has_uncommitted(state)):
             self._returns.pop(state, None)
             self._last_offsets.pop(state, None)
+
+    def sought(self, state: PartitionState) -> None:
+        """A seek has found its offset. An abort does not undo a seek backward from before the transaction."""
+        if not self._is_in_transaction and state in self._returns and state.position is not None:
+            self._returns[state] = min(self._returns[state], state.position)
 
 
 class SingleDeliveries:
@@ -425,12 +434,17 @@ class SingleDeliveries:
         # By partition, offsets with the partition's `moves` when they were delivered.
         self._unprocessed: dict[PartitionState, dict[int, int]] = {}
         self._released: dict[PartitionState, dict[int, int]] = {}
+        self._repeats: Counter[tuple[PartitionState, int]] = Counter()
+        """Further deliveries of unprocessed records, after a seek backward."""
         self._last_started: dict[PartitionState, int] = {}
         self._finishing: set[PartitionState] = set()
 
     def delivered(self, state: PartitionState, offset: int) -> None:
         """A record is on its way to a handler."""
-        self._unprocessed.setdefault(state, {})[offset] = state.moves
+        offsets = self._unprocessed.setdefault(state, {})
+        if offset in offsets:
+            self._repeats[state, offset] += 1
+        offsets[offset] = state.moves
 
     def begin(self, state: PartitionState, offset: int) -> bool:
         """A handler is about to have a record; False: it was released."""
@@ -455,6 +469,10 @@ class SingleDeliveries:
         offsets = self._unprocessed.get(state)
         if offsets is None:
             return None
+        if self._repeats and (count := self._repeats.pop((state, offset), 0)):
+            if count > 1:
+                self._repeats[state, offset] = count - 1
+            return offsets[offset]
         moves = offsets.pop(offset, None)
         if not offsets:
             del self._unprocessed[state]
@@ -465,6 +483,7 @@ class SingleDeliveries:
         self._finishing.add(state)
         begun = self._last_started.get(state, -1)
         for offset in [offset for offset in self._unprocessed.get(state, ()) if offset > begun]:
+            del self._repeats[state, offset]
             self.released(state, offset)
 
     def is_last_started(self, state: PartitionState, offset: int) -> bool:
@@ -494,4 +513,5 @@ class SingleDeliveries:
             for offset, moves in offsets.items():
                 found[moves] = min(offset, found.get(moves, offset))
         self._unprocessed, self._released, self._last_started, self._finishing = {}, {}, {}, set()
+        self._repeats.clear()
         return count, firsts

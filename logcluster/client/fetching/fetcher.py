@@ -188,6 +188,11 @@ class Fetcher:
         self._waiters.append(waiter)
         await waiter
 
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a task is in `wait`."""
+        return not all(waiter.done() for waiter in self._waiters)
+
     def tell(self) -> None:
         """Wake whoever waits."""
         waiters, self._waiters = self._waiters, []

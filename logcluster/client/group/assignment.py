@@ -11,6 +11,7 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextvars import ContextVar
 from typing import Final
 
 from logcluster.client.admin.reset_command import reset_command
@@ -28,6 +29,7 @@ from logcluster.client.group.member import Member
 from logcluster.client.group.membership import AssignedPartition, Membership
 from logcluster.client.group.options import GroupOptions, Hook
 from logcluster.client.group.revocations import read_refusal
+from logcluster.client.records import normalize_point
 from logcluster.model.errors import (
     FencedMemberEpoch,
     LogClusterError,
@@ -48,6 +50,7 @@ logger = logging.getLogger("logcluster.client")
 
 UNSTABLE_PAUSE_MS: Final = 100
 """Between two questions whether a transaction has ended."""
+_hook_call: Final[ContextVar[object]] = ContextVar("logcluster_hook", default=None)
 
 
 class Assignment(PartitionSource):
@@ -101,6 +104,7 @@ class Assignment(PartitionSource):
         self._refused_topics: Stalls[str] = Stalls(context.clock, action="read topic")
         self._has_left = False
         """It is no member any more, and will be none."""
+        self._hook_calls: set[object] = set()
 
     # -- for the consumer --------------------------------------------------------------------------------------------
 
@@ -190,7 +194,7 @@ class Assignment(PartitionSource):
             for state in self.partitions.values():
                 state.is_paused = True
             await self.commit_by_itself()
-            await _call(self._options.on_revoked, self._names(self.partitions))
+            await self._call(self._options.on_revoked, self._names(self.partitions))
             await self.member.leave()
         finally:
             if self._background_loop is not None:
@@ -243,7 +247,7 @@ class Assignment(PartitionSource):
                 state.last_epoch = place.leader_epoch
                 self._deliveries.note_committed(state, place.offset)
             self.partitions[item] = state
-        await _call(self._options.on_assigned, self._names(places))
+        await self._call(self._options.on_assigned, self._names(places))
         if self._fetcher is not None:
             self._fetcher.pump()
 
@@ -295,7 +299,9 @@ class Assignment(PartitionSource):
             await self._has_progress.wait()
         if self._options.auto_commit_interval_ms is not None:
             await self._commit_processed(partitions)
-        await _call(self._options.on_revoked, self._names(partitions))
+        await self._call(self._options.on_revoked, self._names(partitions))
+        if normalize_point(self._options.start) == "latest":  # otherwise the next member would skip to the present end
+            await self._commit_automatically(partitions, self._deliveries.start_to_commit)
         self._drop(partitions)
         reported = {state.topic: state.raised_error for state in states if state.raised_error is not None}
         kept = {item.topic for item in self.partitions}
@@ -332,7 +338,7 @@ class Assignment(PartitionSource):
                 self._deliveries.end(self.partitions[item])
         names = self._names(partitions)
         self._drop(partitions)
-        await _call(self._options.on_revoked, names)
+        await self._call(self._options.on_revoked, names)
 
     def refused(self, error: LogClusterError | None) -> None:
         """Let the next read raise this error; None withdraws one that was not raised yet."""
@@ -412,16 +418,18 @@ class Assignment(PartitionSource):
         return refused
 
     async def _commit_processed(self, partitions: Iterable[AssignedPartition]) -> None:
-        """Commit what is processed and not committed yet; what is refused is another member's now.
+        """Commit what is processed and not committed yet, unless transactions commit it."""
+        if not self._deliveries.is_transactional:
+            await self._commit_automatically(partitions, self._deliveries.to_commit)
 
-        What is committed with transactions, is committed by nothing else.
-        """
-        if self._deliveries.is_transactional:
-            return
+    async def _commit_automatically(
+        self, partitions: Iterable[AssignedPartition], offset_of: Callable[[PartitionState], int | None]
+    ) -> None:
+        """Commit, and only log a failure: a partition that is refused is another member's now."""
         wanted: dict[AssignedPartition, tuple[PartitionState, int]] = {}
         for item in partitions:
             state = self.partitions.get(item)
-            offset = None if state is None else self._deliveries.to_commit(state)
+            offset = None if state is None else offset_of(state)
             if state is not None and offset is not None:
                 wanted[item] = state, offset
         group = self._options.member.group
@@ -443,14 +451,24 @@ class Assignment(PartitionSource):
             await self._clock.sleep_ms(interval_ms)
             await self.commit_by_itself()
 
+    # -- hooks -------------------------------------------------------------------------------------------------------
 
-async def _call(hook: Hook | None, names: list[TopicPartition]) -> None:
-    """Call a hook; one that fails is logged, because nothing of what happens can be undone."""
-    if hook is None or not names:
-        return
-    try:
-        result = hook(names)
-        if inspect.isawaitable(result):
-            await result
-    except Exception:
-        logger.exception("an on_assigned or on_revoked callback failed")
+    @property
+    def is_asked_by_hook(self) -> bool:
+        """Whether the caller is a hook that is still running, or a task that such a hook has started."""
+        return _hook_call.get() in self._hook_calls
+
+    async def _call(self, hook: Hook | None, names: list[TopicPartition]) -> None:
+        """Call a hook; one that fails is logged, because nothing of what happens can be undone."""
+        if hook is None or not names:
+            return
+        _hook_call.set(call := object())
+        self._hook_calls.add(call)
+        try:
+            result = hook(names)
+            if inspect.isawaitable(result):
+                await result
+        except Exception:
+            logger.exception("an on_assigned or on_revoked callback failed")
+        finally:
+            self._hook_calls.discard(call)

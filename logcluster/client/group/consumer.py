@@ -8,12 +8,16 @@ however long the application takes.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from types import TracebackType
+from typing import Any
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
 from logcluster.client.fetching.deliveries import Deliveries, Item
+from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.subscription import Subscription
 from logcluster.client.group.assignment import Assignment
@@ -32,6 +36,8 @@ from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope
 
+logger = logging.getLogger("logcluster.client")
+
 
 class GroupConsumer(Consumer[Value_co, Key_co]):
     """A member of a consumer group. Create it with `Client.consumer` and the `group` option.
@@ -46,7 +52,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
 
     A record counts as processed when the application requests the next one, or leaves the block without an exception.
     Processed records are committed periodically, before a partition moves to another member, and on close. Every record
-    is therefore processed at least once.
+    is therefore processed at least once. Read from one task at a time; for concurrency, use `process`.
     """
 
     def __init__(
@@ -74,6 +80,9 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         )
         self._processing: Processing | None = None
         self._closing = asyncio.Lock()
+        self._reader: asyncio.Task[Any] | None = None
+        """The task that has requested records last."""
+        self._has_warned_of_readers = False
         self.skipped_count = 0
         """The number of records that `process` skipped because their handler failed."""
         self.transactional_offsets = TransactionalOffsets(
@@ -127,6 +136,34 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         """
         return self._assignment.is_finished
 
+    # -- the reading task ----------------------------------------------------------------------------------------
+
+    async def _ask_for_more(self) -> None:
+        self._reader = asyncio.current_task()
+        await super()._ask_for_more()
+
+    async def _wait(self, fetcher: Fetcher, deadline_ms: int | None) -> None:
+        if fetcher.is_awaited and not self._has_warned_of_readers:
+            self._has_warned_of_readers = True
+            logger.warning(
+                "group %s: several tasks read from one consumer, so a commit can pass records that one of them has not "
+                "finished; use `consumer.process(handler, concurrency=N)` instead",
+                self._group_options.member.group,
+            )
+        await super()._wait(fetcher, deadline_ms)
+
+    def _has_reader_finished(self) -> bool:
+        """False if another task has the current records, and is still running, was cancelled or has failed."""
+        reader = self._reader
+        if reader is None or reader is asyncio.current_task():
+            return True
+        if not reader.done() or reader.cancelling() or reader.cancelled():
+            return False
+        if (error := reader.exception()) is not None and self._deliveries.since_ms is not None:
+            # asyncio no longer reports an exception that has been retrieved.
+            logger.warning("group %s: the reading task has failed", self._group_options.member.group, exc_info=error)
+        return error is None
+
     # -- the end -------------------------------------------------------------------------------------------------
 
     async def __aexit__(
@@ -137,7 +174,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         if error_type is GeneratorExit:
             return  # the event loop is gone, and nothing can be waited for; the session ends by itself
         self._name_current_record(error)
-        await self._close(is_patient=error_type is None, is_done=error_type is None)
+        await self._close(is_patient=error_type is None, is_done=error_type is None and self._has_reader_finished())
 
     def stop(self) -> None:
         """Stop delivering records, as described for `Consumer.stop`. A handler's thread may call this too."""
@@ -187,7 +224,8 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
 
         Args:
             offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
-                including the current one. With concurrent handlers, it is the first unfinished record.
+                including the current one. With concurrent handlers, and in `on_assigned` or `on_revoked`, it is the
+                first unfinished record.
             metadata: A string to store with each offset.
 
         Returns:
@@ -210,11 +248,10 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             )
         if offsets is None:
             is_handler = self._processing is not None and self._processing.is_asked_by_only_handler()
-            wanted = {
-                state: offset
-                for state in self._subscription.states
-                if (offset := self._deliveries.seen_offset(state, includes_handled=is_handler)) is not None
-            }
+            seen_offset = partial(self._deliveries.seen_offset, includes_handled=is_handler)
+            # A hook runs beside the application's loop, which may be in the middle of its records.
+            offset_of = self._deliveries.commit_limit if self._assignment.is_asked_by_hook else seen_offset
+            wanted = {state: offset for state in self._subscription.states if (offset := offset_of(state)) is not None}
         else:
             wanted = {self._state(key): offset for key, offset in offsets.items()}
         await self._assignment.commit(wanted, metadata=metadata)

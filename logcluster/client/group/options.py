@@ -54,7 +54,7 @@ class ConsumerGroupOptions(TypedDict, total=False):
     auto_commit_interval_ms: int | None
     """How often processed records are committed, in milliseconds.
 
-    Defaults to 1,000. With `None`, only `GroupConsumer.commit` commits.
+    Defaults to 1,000. With `None`, only `GroupConsumer.commit` commits records.
     """
     stuck_after_ms: int
     """How long the application may spend on a record before a warning is logged, in milliseconds.

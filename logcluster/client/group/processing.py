@@ -150,6 +150,8 @@ class Processing:
             try:
                 await self._handler(record)
             except Exception as error:  # noqa: BLE001 - the user says what becomes of it
+                if self._is_ending:  # the handler has turned its cancellation into another error
+                    return False
                 if await self._failed.is_skipped(record, error, attempts=attempts):
                     return True
                 if not await self._failed.wait(attempts, is_over=lambda: self._deliveries.is_finishing(state)):

@@ -38,6 +38,8 @@ class TransactionalOffsets:
         self._find = find
         self._check = check
         self._held_back: dict[PartitionState, int] = {}
+        self.are_explicit = False
+        """The application has named the offsets of the open transaction."""
 
     def bind(self) -> None:
         """A transaction begins. From now on this consumer commits nothing by itself.
@@ -103,6 +105,7 @@ class TransactionalOffsets:
             wanted = deliveries.uncommitted()
         else:
             wanted = {self._find(key): offset for key, offset in offsets.items()}
+        self.are_explicit = offsets is not None
         if wanted:
             await self._assignment.commit_with(transaction, wanted, metadata=metadata)
             self._held_back.update(wanted)
@@ -110,7 +113,7 @@ class TransactionalOffsets:
 
     async def ended(self, outcome: Outcome) -> None:
         """The transaction has ended; after an abort, what was delivered since the last commit comes again."""
-        held_back, self._held_back = self._held_back, {}
+        held_back, self._held_back, self.are_explicit = self._held_back, {}, False
         if outcome == "commit":
             for state in self._assignment.partitions.values():
                 if state in held_back:

@@ -240,7 +240,7 @@ class Transaction(Producer[Value, Key]):
         """Add the offsets of a group consumer to the transaction.
 
         From then on, the consumer commits only through transactions. This call is unnecessary if the consumer was
-        passed to `Producer.transaction`.
+        passed to `Producer.transaction`; if it names `offsets` nevertheless, only those are committed.
 
         Args:
             consumer: An open group consumer of the same cluster.
@@ -333,7 +333,9 @@ class Transaction(Producer[Value, Key]):
         self._check_open()
         try:
             if self._consumer is not None:
-                await self.commit_offsets(self._consumer)
+                # Without offsets, the call still checks that the consumer's records may be committed.
+                are_explicit = self._consumer.transactional_offsets.are_explicit
+                await self.commit_offsets(self._consumer, {} if are_explicit else None)
             if self._will_prepare:
                 self._send_held_records()
             await self._finish_sending()

@@ -414,6 +414,22 @@ def test_a_record_that_was_taken_and_not_seen_comes_again() -> None:
     assert state.position == 3
 
 
+def test_an_interrupted_loop_moves_no_partition_to_an_offset_of_a_later_batch() -> None:
+    deliveries, state, other = Deliveries(), partition(), partition(1, position=500)
+    fill(deliveries, state, 0)
+    next(deliveries.loop_elsewhere(9, now_ms=0))
+    deliveries.processed()
+    fill(deliveries, state, 1, 2, 3)
+    deliveries.take(3)
+    deliveries.seen_elsewhere(1)
+    assert deliveries.commit_limit(state) == 1 and state.position == 4
+    fill(deliveries, other, 500, 501, 502)
+    deliveries.take(3)
+    deliveries.seen_elsewhere(1)
+    deliveries.settle()
+    assert (state.position, other.position) == (4, 503)
+
+
 class Contested(PartitionState):
     """While its position is noted, the loop in the other thread goes on."""
 
@@ -497,11 +513,18 @@ def test_an_error_that_was_met_behind_the_committed_place_is_met_again() -> None
     assert state.not_before_ms == 0
 
 
-def test_what_is_given_back_after_an_abort_skips_nothing() -> None:
-    """A blocking loop has records in hand, and gives the rest back when it is left."""
+@pytest.mark.parametrize("way", ["given back", "cancelled", "interrupted"])
+def test_what_is_given_back_after_an_abort_skips_nothing(way: str) -> None:
     deliveries, state = Deliveries(), partition()
     fill(deliveries, state, 0, 1, 2, 3)
-    records = deliveries.take(4)
+    list(deliveries.loop_elsewhere(2, now_ms=0))
+    deliveries.processed()
+    records = deliveries.take(2)
     deliveries.end_transaction("abort")
-    deliveries.give_back(records[2:])
+    if way == "given back":
+        deliveries.give_back(records)
+    elif way == "cancelled":
+        deliveries.undo(2)
+    else:
+        deliveries.seen_elsewhere(2)
     assert state.position == 0

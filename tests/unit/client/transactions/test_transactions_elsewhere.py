@@ -61,7 +61,7 @@ class FakeOffsets:
 
     def __init__(self) -> None:
         self.heard: list[Any] = []
-        self.is_empty = False
+        self.is_empty = self.are_explicit = False
         self.refusal: BaseException | None = None
 
     def bind(self) -> None:
