@@ -38,9 +38,10 @@ class CatalogComponent(Component):
             turns=context.turns,
             on_fault=context.on_fault,
             may_be_fenced=context.lifecycle.may_be_fenced,
+            session_timeout_ms=context.config.broker.session_timeout_ms,
             pauses=context.lifecycle.pauses,
             failure_grace_ms=context.config.queues.failure_grace_ms,
-            has_exited=self._has_exited,
+            refuses_connections=self._refuses_connections,
             change_metadata=self._change_metadata,
         )
         self._runtime = context.components.require(CoordinatorStore).runtime(CatalogCoordinator(), CatalogRecordCodec())
@@ -76,8 +77,8 @@ class CatalogComponent(Component):
         await self._host.close()
         await self._runtime.close()
 
-    async def _has_exited(self, broker: BrokerRegistration) -> bool:
-        return await call_roll(self._context.channels, broker, leader_id=self._context.node_id) == "exited"
+    async def _refuses_connections(self, broker: BrokerRegistration) -> bool:
+        return await call_roll(self._context.channels, broker, leader_id=self._context.node_id) == "refused"
 
     async def _change_metadata(self, request: AdminRequest) -> AdminResult:
         return await self._context.controller_client.call(

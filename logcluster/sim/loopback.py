@@ -42,6 +42,8 @@ class Link:
     delay_ms_min: float = 0
     delay_ms_max: float = 0
     is_cut: bool = False
+    is_rejecting: bool = False
+    """Connection attempts are refused, as by a firewall."""
     reset_probability: float = 0.0
     """Chance that a write resets its connection instead of arriving."""
     tail_probability: float = 0.0
@@ -86,9 +88,15 @@ class LoopbackNetwork:
         """Hold back all that `source` sends to `target`, from now on."""
         self.link(source, target).is_cut = True
 
+    def reject(self, source: str, target: str) -> None:
+        """Reset the connections between two nodes, and refuse those that `source` opens from now on."""
+        self.link(source, target).is_rejecting = True
+        self.reset(source, target)
+
     def heal(self, source: str, target: str) -> None:
         """Deliver what was held back, and all that follows."""
-        self.link(source, target).is_cut = False
+        link = self.link(source, target)
+        link.is_cut = link.is_rejecting = False
         for transport in list(self._transports):
             if transport.source == source and transport.target == target:
                 transport.pump()
@@ -141,7 +149,7 @@ class LoopbackNetwork:
         # One trip there, to find out who listens, and one back.
         await self._travel(loop, source, endpoint)
         listener = self._listeners.get(endpoint)
-        if listener is None:
+        if listener is None or self.link(source, listener.node).is_rejecting:
             raise ConnectionRefusedError(111, f"nobody listens at {endpoint}")
         self._next_ephemeral_port += 1
         client_address = (source, self._next_ephemeral_port)

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.sim.firewall import reject_peers
 from support.sim.relays import message
 
 from logcluster.broker.catalog import feed, reaper, topics
@@ -187,6 +188,20 @@ def test_a_broker_that_is_passed_over_stops_trusting_its_view(monkeypatch):
         await waiting
         assert third.view.definitions() == second.view.definitions()
         assert third.events == ["+stays", "+old", "-old"]
+
+    play(script)
+
+
+def test_a_change_waits_until_a_rejected_broker_distrusts_its_view():
+    """The controller fences that broker at once, before it can suspect so itself."""
+
+    async def script(world, admin, first, second, third):
+        await first.declare("q")
+        controller_id = (await admin.describe_cluster()).controller_id
+        victim = third if second.context.node_id == controller_id else second
+        await reject_peers(world, victim.context.node_id)
+        await first.bind(Binding(source="amq.fanout", destination="q"), None)
+        assert not victim.catalog.is_current
 
     play(script)
 

@@ -4,6 +4,7 @@ import asyncio
 from functools import partial
 
 import pytest
+from support.sim.firewall import reject_peers
 from support.sim.mqtt_sessions import scenario
 
 from logcluster.broker.metadata.pauses import RECOVERY_MS
@@ -234,3 +235,16 @@ async def test_only_an_outage_prolongs_a_session_and_never_a_clean_one(cluster):
         device.call(partial(device.session.close, publishes_will=False, is_outage=is_outage))
     await cluster.world.sleep_ms(3_000)
     assert [name for name in cases if cluster.session(name)] == ["kept"]
+
+
+@scenario(partitions=1)
+async def test_a_short_session_outlives_a_firewall_that_rejects_its_broker(cluster):
+    victim = await bystander_of(cluster, "device")
+    device = await cluster.connect("device", victim, expiry_s=2)
+    await device.subscribe("t")
+    await reject_peers(cluster.world, victim)
+    publisher = await cluster.connect("publisher", (victim + 1) % 3)
+    assert not await publisher.publish("t", b"queued")
+    await cluster.world.sleep_ms(10_000)
+    assert cluster.session("device") is not None
+    assert await (await cluster.connect("device", (victim + 1) % 3)).wait_for(1) == [b"queued"]

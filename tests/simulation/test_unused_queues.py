@@ -2,6 +2,7 @@
 
 import pytest
 from support.sim.consuming_scene import GRACE_MS, play
+from support.sim.firewall import reject_peers
 
 from logcluster.model.errors import CoordinatorNotAvailable, PreconditionFailed
 from logcluster.model.internal_topics import CATALOG_TOPIC
@@ -50,6 +51,19 @@ def test_a_consumer_that_leaves_does_not_delete_the_queue_of_one_on_a_paused_bro
         await scene.world.sleep_ms(1_500)
         await absent.do("cancel")
         assert not scene.exists(absent.node_id), "a cancellation ends the doubt"
+
+    play(script)
+
+
+def test_a_broker_behind_a_rejecting_firewall_may_still_have_consumers():
+    async def script(scene):
+        await scene.declare(is_auto_delete=True)
+        leader = scene.leader
+        absent, leaving = await scene.consume(scene.others[0]), await scene.consume(leader)
+        await reject_peers(scene.world, absent.node_id)
+        await scene.world.sleep_ms(3_000)
+        await leaving.close()
+        assert scene.exists(leader)
 
     play(script)
 

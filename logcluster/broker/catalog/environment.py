@@ -29,10 +29,12 @@ class CatalogEnvironment:
     on_fault: FaultHandler
     may_be_fenced: Callable[[], bool]
     """Whether the controller has fenced this broker, or may have done so without its knowledge."""
+    session_timeout_ms: int
+    """See `broker.session_timeout_ms`."""
     pauses: PauseDetector
     failure_grace_ms: int
     """See `queues.failure_grace_ms`."""
-    has_exited: Callable[[BrokerRegistration], Awaitable[bool]]
-    """Whether a broker's address refuses connections."""
+    refuses_connections: Callable[[BrokerRegistration], Awaitable[bool]]
+    """Whether a broker's address refuses connections, because its process has exited or a firewall rejects them."""
     change_metadata: Callable[[Any], Awaitable[Any]]
     """Sends an admin request to the controller on the cluster's behalf, and returns its result."""

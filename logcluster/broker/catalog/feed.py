@@ -54,7 +54,7 @@ class Feed:
         self._history: deque[Record] = deque()
         self._history_size_bytes = 0
         self._snapshots: dict[int, _Snapshot] = {}
-        self._leases = Leases(self._clock.monotonic_ms())
+        self._leases = Leases(self._clock.monotonic_ms(), session_timeout_ms=environment.session_timeout_ms)
         self._settled_sequence = -1
         self._metadata_offset = self._metadata.image.offset
         self._published = Signal()
@@ -84,8 +84,15 @@ class Feed:
         self._settled_sequence = max(self._settled_sequence, sequence)
 
     def _wait_ms(self, sequence: int) -> int:
-        is_fenced = {broker_id: broker.is_fenced for broker_id, broker in self._metadata.image.brokers.items()}
-        return self._leases.wait_ms(sequence, is_fenced, self._clock.monotonic_ms())
+        return self._leases.wait_ms(sequence, self._fencing(), self._clock.monotonic_ms())
+
+    def _fencing(self) -> dict[int, bool]:
+        return {broker_id: broker.is_fenced for broker_id, broker in self._metadata.image.brokers.items()}
+
+    def follow_brokers(self) -> None:
+        """The registration of a broker has changed."""
+        self._leases.note_fencing(self._fencing(), self._clock.monotonic_ms())
+        self.changed.notify()
 
     async def follow(self, request: pb.FollowCatalogRequest) -> pb.FollowCatalogResponse:
         """Answer a broker's poll.

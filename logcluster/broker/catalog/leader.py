@@ -80,7 +80,7 @@ class CatalogLeader:
         self._reaper.on_metadata(delta)
         self._topics.on_metadata(delta)
         if delta.changed_broker_ids:
-            self.feed.changed.notify()
+            self.feed.follow_brokers()
 
     async def change(self, request: pb.ChangeCatalogRequest) -> pb.ChangeCatalogResponse:
         """Make a change, and return when it is settled. Cancellation: it may be made."""

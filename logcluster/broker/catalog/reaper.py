@@ -26,7 +26,7 @@ class Reaper:
     def __init__(self, environment: CatalogEnvironment, writer: Writer) -> None:
         self._metadata, self._clock = environment.metadata, environment.clock
         self._writer, self._state = writer, writer.state
-        self._may_be_fenced, self._has_exited = environment.may_be_fenced, environment.has_exited
+        self._may_be_fenced, self._refuses_connections = environment.may_be_fenced, environment.refuses_connections
         self._absences = Absences[int](min(FENCED_GRACE_MS, environment.failure_grace_ms))
         self._is_due = False
         self._woken = Signal()
@@ -78,6 +78,6 @@ class Reaper:
         return self.broker_of(owner) is None or self._absences.is_overdue(owner.broker_id, now_ms)
 
     async def has_ended(self, owner: Owner) -> bool:
-        """Whether a connection counts as closed. The grace does not apply once its broker's process has exited."""
+        """Whether a connection counts as closed. The grace does not apply if its broker refuses connections."""
         broker = self.broker_of(owner)
-        return broker is None or self._is_gone(owner) or (broker.is_fenced and await self._has_exited(broker))
+        return broker is None or self._is_gone(owner) or (broker.is_fenced and await self._refuses_connections(broker))

@@ -1,7 +1,7 @@
 """Probes a broker's lane endpoint, to distinguish a dead process from a broken connection.
 
-A refused connection proves that the registered process has exited, and so does a response from another process. A
-timeout proves nothing.
+A response from another process proves that the registered one has exited. A refused connection, which a firewall can
+cause too, is reason enough to fence the broker, but not to delete anything. A timeout proves nothing.
 """
 
 from __future__ import annotations

@@ -227,7 +227,7 @@ class SessionShard:
     async def _end_lost_connections(self) -> None:
         orphans, now_ms, absences = list(self.sessions.orphans), self._clock.monotonic_ms(), self._absences
         absences.follow(orphans, now_ms)
-        brokers, ended_count = self.environment.metadata.image.brokers, 0
+        brokers, grace_ms, ended_count = self.environment.metadata.image.brokers, absences.grace_ms, 0
         refuses: dict[int, bool] = {}
         for session in orphans:
             owner, lost_ms = session.record.owner, absences.duration_ms(session, now_ms)
@@ -236,7 +236,7 @@ class SessionShard:
             broker = brokers.get(owner.broker_id)
             if broker is None or broker.incarnation_id != owner.incarnation_id or absences.is_overdue(session, now_ms):
                 is_over = True
-            elif session.record.will is not None and session.survives_for(absences.grace_ms):
+            elif session.record.will is not None and session.survives_for(grace_ms):
                 is_over = broker.is_fenced or lost_ms >= SILENT_OWNER_MS
             else:
                 if owner.broker_id not in refuses:
@@ -244,7 +244,9 @@ class SessionShard:
                 is_over = refuses[owner.broker_id]
             if is_over and session in absences and session.record.owner == owner:
                 probe("mqtt.session.owner_lost")
-                self.evictions.evict(session)
+                eviction = self.evictions.evict(session)
+                if refuses.get(owner.broker_id) and session.record.expiry_s and not session.survives_for(grace_ms):
+                    eviction.expiry_s = grace_ms // 1000  # a firewall refuses too, so the client may still be there
                 if (ended_count := ended_count + 1) % ITEMS_PER_TURN == 0:
                     await self._clock.sleep_ms(0)
 
@@ -253,7 +255,7 @@ class SessionShard:
         self._absences.end(session)
 
     async def _refuses_connections(self, broker: BrokerRegistration) -> bool:
-        """Whether a broker's process has exited. The port of a paused one stays open."""
+        """Whether a broker's process has probably exited. The port of a paused one stays open."""
 
         async def remote(channel: Any, timeout_ms: int) -> None:
             stub: Any = mqtt_pb2_grpc.MqttShardServiceStub(channel)

@@ -254,15 +254,24 @@ def test_malformed_json_arguments_are_refused(text):
 
 
 def test_a_change_waits_for_an_acknowledgement_or_the_end_of_the_lease():
-    leases = Leases(0)
+    leases = Leases(0, session_timeout_ms=1_500)
     assert leases.wait_ms(5, {1: False}, 100) == LEASE_MS - 100
-    assert leases.wait_ms(5, {1: True}, 100) == FENCED_LEASE_MS - 100
     leases.acknowledge(1, 5)
     assert leases.wait_ms(5, {1: False}, 100) == 0
 
 
+def test_the_lease_of_a_fenced_broker_ends_when_it_suspects_its_fencing():
+    leases = Leases(0, session_timeout_ms=1_500)
+    leases.note_fencing({1: True}, 100)
+    assert leases.wait_ms(5, {1: True}, 600) == 1_000
+    assert leases.grant(1, 5, 2_000)  # it may have been unfenced meanwhile
+    assert leases.wait_ms(6, {1: True}, 2_100) == 1_500
+    assert leases.wait_ms(6, {1: False}, 11_000) == leases.wait_ms(6, {1: True}, 11_000) == 1_000
+    assert Leases(0, session_timeout_ms=100).wait_ms(5, {1: True}, 100) == FENCED_LEASE_MS - 100
+
+
 def test_a_broker_that_polls_without_progress_cannot_extend_the_wait():
-    leases = Leases(0)
+    leases = Leases(0, session_timeout_ms=1_500)
     assert leases.grant(1, 5, 100)
     assert not leases.grant(1, 5, 5_000)
     assert leases.grant(1, 5, LEASE_MS + 100)

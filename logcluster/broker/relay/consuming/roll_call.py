@@ -22,7 +22,7 @@ from logcluster.wire.status import is_connection_refused
 ROLL_CALL_MS: Final = 2_000
 """How long a new leader waits for a broker that is silent but not fenced."""
 
-Answer: TypeAlias = Literal["present", "exited", "silent"]
+Answer: TypeAlias = Literal["present", "refused", "silent"]
 
 
 class RollCall:
@@ -53,7 +53,11 @@ class RollCall:
         self.follow_brokers()
         now_ms, brokers = self._environment.clock.monotonic_ms(), self._environment.loader.image.brokers.values()
         asked = [broker for broker in brokers if not self._absences.is_overdue(broker.broker_id, now_ms)]
-        return "silent" not in await self._ask(asked)
+        # A firewall can refuse connections too, so that proves an exit only if the broker has announced one.
+        return all(
+            answer == "present" or (answer == "refused" and broker.in_controlled_shutdown)
+            for broker, answer in zip(asked, await self._ask(asked), strict=True)
+        )
 
     async def _ask_all(self) -> None:
         # A broker that cannot answer attaches later, and its messages may be delivered twice.
@@ -76,5 +80,5 @@ async def call_roll(channels: Channels, broker: BrokerRegistration, *, leader_id
         channel = channels.channel(Endpoint(broker.host, broker.lane_port))
         await consuming_pb2_grpc.ConsumeServiceStub(channel).AwaitAttachments(request, timeout=ROLL_CALL_MS / 1000)
     except (grpc.aio.AioRpcError, LogClusterError) as error:
-        return "exited" if broker.is_fenced and is_connection_refused(error) else "silent"
+        return "refused" if is_connection_refused(error) else "silent"
     return "present"
