@@ -14,7 +14,6 @@ records that the application still holds are then outdated, and must not enter t
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Final
@@ -58,8 +57,8 @@ class Deliveries:
         self._state: PartitionState | None = None
         """The batch's partition, until its position is behind the batch."""
         self._next_offset = 0
-        self._is_looping = False
-        """The application has the record that the batch gave last."""
+        self._known_count = 0
+        """The batch's records that were processed or taken as a list. A loop has taken any further ones."""
         self._elsewhere: tuple[PartitionState | None, int] = (None, 0)
         """The partition that a loop in another thread reads of this batch, and where in the batch it began."""
         self._is_elsewhere = False
@@ -106,6 +105,7 @@ class Deliveries:
         self._batch = ReadyBatch(columns)
         self._state = state
         self._elsewhere = None, 0
+        self._known_count = 0
         self._next_offset = next_offset
         if not columns:
             self.settle()
@@ -120,7 +120,7 @@ class Deliveries:
         offsets = self._batch.offsets
         if count:
             self._last_offsets[state] = offsets[count - 1]
-            if self._is_looping:
+            if count > self._known_count:
                 self._unprocessed = {state: {state.moves: self._last_offsets[state]}}
         if count < len(offsets):
             state.delivered(offsets[count])
@@ -165,7 +165,6 @@ class Deliveries:
 
     def loop(self, count_max: int, now_ms: int) -> Iterator[ConsumerRecord]:
         """Deliver one by one; whoever asks for the next record has processed the one before."""
-        self._is_looping = True
         self.since_ms = now_ms
         return islice(self._batch.records(), count_max)
 
@@ -185,7 +184,7 @@ class Deliveries:
         state, begun = self._elsewhere
         if state is not None and begun + count < self._batch.delivered_count:
             self._free(1)
-            self._go_back(state, {state.moves: self._batch.offsets[begun + count]})
+            self._go_back(state, self._batch.offsets[begun + count])
 
     def take(self, count_max: int | None) -> list[ConsumerRecord]:
         """Take records of one partition to deliver them in a row; none if none are ready."""
@@ -206,6 +205,7 @@ class Deliveries:
 
     def _took(self, state: PartitionState, first_offset: int) -> None:
         """Records from there on are to be delivered in a row."""
+        self._known_count = self._batch.delivered_count
         self._unprocessed.setdefault(state, {}).setdefault(state.moves, first_offset)
         self._sources[state.topic, state.partition] = state
 
@@ -215,6 +215,7 @@ class Deliveries:
         if state is None:
             return []
         items = [(state, record) for record in islice(self._batch.records(), count_max)]
+        self._known_count = self._batch.delivered_count
         for _, record in items:
             self.singly.delivered(state, record.offset)
         return items
@@ -230,7 +231,8 @@ class Deliveries:
 
     def processed(self) -> None:
         """The application asks for more: what was delivered in a row is processed."""
-        self._is_looping = self._is_elsewhere = False
+        self._known_count = self._batch.delivered_count
+        self._is_elsewhere = False
         self.since_ms = None
         self._current = ()
         if self._unprocessed:
@@ -252,7 +254,7 @@ class Deliveries:
     @property
     def current(self) -> Sequence[ConsumerRecord]:
         """The records of one partition that the application is working on, as far as that is known; of columns two."""
-        records = (self._is_looping and self._batch.last) or self._current
+        records = (self._batch.delivered_count > self._known_count and self._batch.last) or self._current
         return records.ends if isinstance(records, RecordColumns) else records
 
     # Delivering again.
@@ -262,7 +264,8 @@ class Deliveries:
         unprocessed, self._unprocessed = self._unprocessed, {}
         self._free(count)
         for state, firsts in unprocessed.items():
-            self._go_back(state, firsts)
+            if state.moves in firsts and state.position is not None:  # else the user has gone elsewhere meanwhile
+                self._go_back(state, firsts[state.moves])
 
     def give_back(self, records: Sequence[ConsumerRecord] | RecordColumns) -> None:
         """Nobody has looked at these, the last that were taken of a partition: they come again."""
@@ -273,25 +276,24 @@ class Deliveries:
             return  # it was lost meanwhile, and whoever has it now reads them
         offset = first.offset
         self.settle()
-        if state.position is not None and state.position < offset:
-            return  # an aborted transaction has taken back more than that
+        if state.position is None or state.position < offset:
+            return  # a seek is under way, or an aborted transaction has taken back more than that
         if self._unprocessed.get(state, {}).get(state.moves, -1) >= offset:
             del self._unprocessed[state]
-        self._go_back(state, {state.moves: offset})
+        self._go_back(state, offset)
 
     def release_all(self) -> None:
         """No handler runs any more: what was delivered singly and is not processed comes again."""
-        count, unprocessed = self.singly.clear()
+        count, firsts = self.singly.clear()
         self._free(count)
-        for state, firsts in unprocessed.items():
-            self._go_back(state, firsts)
+        for state, offset in firsts.items():
+            self._go_back(state, offset)  # even after a seek, which another handler may have made
         self.on_processed()
 
-    def _go_back(self, state: PartitionState, firsts: Firsts) -> None:
-        offset = firsts.get(state.moves)
-        if offset is not None and state.position is not None:  # else the user has gone elsewhere meanwhile
-            self.discard(state)
-            state.go_back(min(offset, state.position))  # an aborted transaction may have taken back more
+    def _go_back(self, state: PartitionState, offset: int) -> None:
+        """Never moves forward: a seek or an aborted transaction may have gone back further."""
+        self.discard(state)
+        state.go_back(offset if state.position is None else min(offset, state.position))
 
     # What is processed.
 
@@ -431,20 +433,16 @@ class SingleDeliveries:
 
     def __init__(self, on_processed: Callable[[], None]) -> None:
         self._on_processed = on_processed
-        # By partition, offsets with the partition's `moves` when they were delivered.
         self._unprocessed: dict[PartitionState, dict[int, int]] = {}
-        self._released: dict[PartitionState, dict[int, int]] = {}
-        self._repeats: Counter[tuple[PartitionState, int]] = Counter()
-        """Further deliveries of unprocessed records, after a seek backward."""
+        """The number of open deliveries by offset. A seek backward can deliver a record that is still open."""
+        self._released: dict[PartitionState, set[int]] = {}
         self._last_started: dict[PartitionState, int] = {}
         self._finishing: set[PartitionState] = set()
 
     def delivered(self, state: PartitionState, offset: int) -> None:
         """A record is on its way to a handler."""
         offsets = self._unprocessed.setdefault(state, {})
-        if offset in offsets:
-            self._repeats[state, offset] += 1
-        offsets[offset] = state.moves
+        offsets[offset] = offsets.get(offset, 0) + 1
 
     def begin(self, state: PartitionState, offset: int) -> bool:
         """A handler is about to have a record; False: it was released."""
@@ -460,31 +458,26 @@ class SingleDeliveries:
 
     def released(self, state: PartitionState, offset: int) -> None:
         """A record will not be processed here."""
-        moves = self._take_out(state, offset)
-        if moves is not None:
-            self._released.setdefault(state, {})[offset] = moves
+        if self._take_out(state, offset):
+            self._released.setdefault(state, set()).add(offset)
         self._on_processed()
 
-    def _take_out(self, state: PartitionState, offset: int) -> int | None:
-        offsets = self._unprocessed.get(state)
-        if offsets is None:
-            return None
-        if self._repeats and (count := self._repeats.pop((state, offset), 0)):
-            if count > 1:
-                self._repeats[state, offset] = count - 1
-            return offsets[offset]
-        moves = offsets.pop(offset, None)
-        if not offsets:
-            del self._unprocessed[state]
-        return moves
+    def _take_out(self, state: PartitionState, offset: int) -> bool:
+        offsets = self._unprocessed.get(state, {})
+        count = offsets.pop(offset, 0)
+        if count > 1:
+            offsets[offset] = count - 1
+        elif not offsets:
+            self._unprocessed.pop(state, None)
+        return count > 0
 
     def finish(self, state: PartitionState) -> None:
         """Process what was begun of a partition, and what lies before it, and no more."""
         self._finishing.add(state)
         begun = self._last_started.get(state, -1)
-        for offset in [offset for offset in self._unprocessed.get(state, ()) if offset > begun]:
-            del self._repeats[state, offset]
-            self.released(state, offset)
+        for offset, count in list(self._unprocessed.get(state, {}).items()):
+            for _ in range(count if offset > begun else 0):
+                self.released(state, offset)
 
     def is_last_started(self, state: PartitionState, offset: int) -> bool:
         """Whether this is the latest record of a partition that a handler has received, and it is still open."""
@@ -503,15 +496,13 @@ class SingleDeliveries:
         # Not simply the first that was delivered: after a `seek` offsets begin again further down.
         return min(chain(self._unprocessed.get(state, ()), self._released.get(state, ())), default=None)
 
-    def clear(self) -> tuple[int, dict[PartitionState, Firsts]]:
+    def clear(self) -> tuple[int, dict[PartitionState, int]]:
         """Forget everything; returns how many records were not processed, and the first of each partition."""
         count = 0
-        firsts: dict[PartitionState, Firsts] = {}
+        firsts: dict[PartitionState, int] = {}
         for state, offsets in chain(self._unprocessed.items(), self._released.items()):
             count += len(offsets)
-            found = firsts.setdefault(state, {})
-            for offset, moves in offsets.items():
-                found[moves] = min(offset, found.get(moves, offset))
+            first = min(offsets)
+            firsts[state] = min(first, firsts.get(state, first))
         self._unprocessed, self._released, self._last_started, self._finishing = {}, {}, {}, set()
-        self._repeats.clear()
         return count, firsts

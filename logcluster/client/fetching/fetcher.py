@@ -566,7 +566,7 @@ class Fetcher:
         for state in states:
             if state.name in failures:
                 continue
-            if state.position is None:
+            if state.position is None and normalize_point(state.start) == points[state.name]:  # else a seek came later
                 state.move(found[state.name])
             state.is_bound = state.is_bound or state.name in queries
         return {state: failures[state.name] for state in states if state.name in failures}

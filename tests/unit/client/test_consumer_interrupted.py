@@ -11,6 +11,7 @@ from support.client.fake_cluster import FakeCluster, ModelPartition
 
 from logcluster import sync
 from logcluster.client.consumer import Consumer
+from logcluster.client.fetching import fetcher
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.builder import build_batch
@@ -196,6 +197,19 @@ async def test_cancelled_read_does_not_undo_a_seek_made_meanwhile() -> None:
         with pytest.raises(asyncio.CancelledError):
             await reading
         assert [record.offset for record in await consumer.read(2)] == [3, 4]
+
+
+async def test_a_seek_wins_over_an_earlier_lookup_that_is_still_under_way(monkeypatch) -> None:
+    look_up_each = fetcher.look_up_each
+
+    async def slowly(*args, **kwargs):
+        await asyncio.sleep(0.01)
+        return await look_up_each(*args, **kwargs)
+
+    async with two_topics().client() as client, client.consumer("a", start="earliest") as consumer:
+        monkeypatch.setattr(fetcher, "look_up_each", slowly)
+        await asyncio.gather(consumer.seek("latest"), consumer.seek("earliest"))
+        assert consumer.position(0) == 0
 
 
 async def test_cancelled_anext_ends_neither_the_iterator_nor_skips_a_record() -> None:

@@ -55,6 +55,15 @@ def test_of_a_loop_everything_is_processed_below_the_record_that_came_last() -> 
     assert not deliveries.has_ready
 
 
+def test_a_loop_that_continues_after_another_request_still_holds_its_record() -> None:
+    deliveries, state = Deliveries(), partition()
+    fill(deliveries, state, 0, 1, 2)
+    loop = deliveries.loop(9, now_ms=0)
+    next(loop)
+    deliveries.processed()
+    assert next(loop).offset == deliveries.commit_limit(state) == 1
+
+
 def test_of_columns_nothing_is_processed_before_more_is_asked_for() -> None:
     deliveries, state = Deliveries(records_left=5), partition(position=5)
     fill(deliveries, state, 5, 6, 7, 9, next_offset=12)
@@ -254,6 +263,16 @@ def test_what_no_handler_has_processed_comes_again() -> None:
     deliveries.release_all()
     assert state.position == deliveries.commit_limit(state) == 6
     assert deliveries.records_left == 9 and not deliveries.is_busy(state)
+
+
+def test_a_seek_by_one_handler_does_not_pass_the_record_of_another() -> None:
+    deliveries, state = Deliveries(), partition()
+    fill(deliveries, state, 0, 1, 2)
+    deliveries.take_singly(3)
+    deliveries.discard(state)
+    state.move(1)
+    deliveries.release_all()
+    assert state.position == 0
 
 
 # -- commits -------------------------------------------------------------------------------------------------------
