@@ -36,6 +36,7 @@ class Routing(Component):
             quotas=context.quotas,
             storage=context.storage_quotas,
             count_delayed=partial(count_pending, context.components.require(Schedules).host, peers),
+            is_fenced=lambda broker_id: (broker := context.image().brokers.get(broker_id)) is None or broker.is_fenced,
             scope=self._scope,
             pauses=context.lifecycle.pauses,
             random_id=context.entropy.random_id,

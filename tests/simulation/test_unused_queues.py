@@ -68,6 +68,19 @@ def test_a_broker_behind_a_rejecting_firewall_may_still_have_consumers():
     play(script)
 
 
+def test_a_publisher_learns_that_an_exclusive_queue_behind_a_firewall_counts_as_lost():
+    async def script(scene):
+        await scene.declare()
+        owner_id, leader = scene.others[0], scene.leader
+        owner, publisher = await connect(scene, owner_id), await connect(scene, leader)
+        queue, _ = await scene.on(owner_id, lambda: owner.declare_queue("own", is_exclusive=True, arguments={}))
+        assert not publisher.may_have_dropped(queue)
+        await reject_peers(scene.world, owner_id)
+        assert publisher.may_have_dropped(queue)
+
+    play(script)
+
+
 def test_the_loss_of_a_broker_does_not_count_against_the_delivery_limit():
     async def script(scene):
         await scene.declare(x_delivery_limit=0)

@@ -128,9 +128,9 @@ class Publisher:
         if write not in self._confirms.writes:  # `stored` has been here first
             return
         error = ShuttingDown() if write.cancelled() else write.result()
-        # The relay confirms messages for a deleted queue. A mandatory one is nacked, as it is too late to return it.
+        # The relay confirms messages for a lost queue. A mandatory one is nacked, as it is too late to return it.
         queue = self._sole_queues.pop(write, None)
-        is_unroutable = queue is not None and self._context.session.is_deleted(queue)
+        is_unroutable = queue is not None and self._context.session.may_have_dropped(queue)
         self._confirms.resolve(write, is_stored=error is None and not is_unroutable)
         if isinstance(error, DiskFull):
             self._context.gate.disk_was_full()

@@ -58,6 +58,8 @@ class RoutingEnvironment:
     storage: StorageQuotas
     count_delayed: Callable[[str, bytes], Awaitable[int]]
     """Counts the delayed records that other protocols have sent to a queue, given its topic and topic ID."""
+    is_fenced: Callable[[int], bool]
+    """Whether a broker is fenced or unknown."""
     scope: TaskScope
     pauses: PauseDetector
     random_id: Callable[[], bytes]
@@ -364,6 +366,12 @@ class RoutingSession:
     def is_deleted(self, queue: NamedQueue) -> bool:
         """Whether a durable queue that `route` returned has been deleted since."""
         return queue.topic_id is not None and self._catalog.view.queue_of_topic(queue.topic_id) is None
+
+    def may_have_dropped(self, queue: NamedQueue) -> bool:
+        """Whether the relay confirms a queue's messages without storing them, because the queue counts as gone."""
+        return self.is_deleted(queue) or (
+            queue.owner is not None and self._environment.is_fenced(queue.owner.broker_id)
+        )
 
     def is_congested(self, queue: NamedQueue) -> bool:
         """Whether the listener must wait for `room` before it publishes more to this queue."""
