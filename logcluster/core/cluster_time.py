@@ -62,6 +62,8 @@ class ClusterTime:
         self.gap = range(1, now_ms + offset_ms + 1)
         self.is_confirmed = self.is_in_doubt = False
         self._own_offset_ms = self._latest_offset_ms = self._recorded_offset_ms = offset_ms
+        self._latest_of_peers: list[int] = []
+        """The latest clock of another machine since all nodes responded or a majority agreed; at most one entry."""
         self._started_ms = now_ms
         self._grace_ms = grace_ms
         self._steady_since_ms = now_ms
@@ -131,7 +133,13 @@ class ClusterTime:
         if has_witness or is_plausible or has_waited:
             self.gap = NO_GAP
         self._own_offset_ms = own_offset_ms
-        self._set_latest(max(clocks) if self.is_established else max(*clocks, self._recorded_offset_ms))
+        # A round in which a node is silent does not show that its clock was wrong.
+        others = _clock_per_machine([peer for peer in peers if peer.machine != own.machine])
+        self._latest_of_peers = sorted(others + (self._latest_of_peers if silent_count and not has_majority else []))[
+            -1:
+        ]
+        recorded = [] if self.is_established else [self._recorded_offset_ms]
+        self._set_latest(max(clocks + self._latest_of_peers + recorded))
 
     def _set_latest(self, offset_ms: int) -> None:
         self._latest_offset_ms = offset_ms

@@ -141,3 +141,12 @@ def test_a_clock_that_went_back_during_a_restart_does_not_stamp():
     time = restarted(-12 * HOUR_MS)
     compare(time, 0, NOW_MS)
     assert time.latest_offset_ms(NOW_MS) == NOW_MS + 12 * HOUR_MS
+
+
+def test_a_doubt_outlasts_the_silence_of_the_machine_with_the_later_clock():
+    time = ClusterTime(0, now_ms=0, grace_ms=HOUR_MS)
+    compare(time, 0, 0, 12 * HOUR_MS, silent_count=1)
+    compare(time, 1_000, 0, silent_count=2)
+    assert time.is_in_doubt and time.latest_offset_ms(0) == 12 * HOUR_MS
+    compare(time, 2_000, 0, 0, silent_count=1)
+    assert not time.is_in_doubt
