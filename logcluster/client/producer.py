@@ -35,7 +35,7 @@ from logcluster.client.sending.arguments import (
     key_and_value,
 )
 from logcluster.client.sending.batch import Batch
-from logcluster.client.sending.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend
+from logcluster.client.sending.chunks import RECORD_OVERHEAD_BYTES, Chunk, append_each, extend, safe_to_collect
 from logcluster.client.sending.once import OnceSender
 from logcluster.client.sending.routes import Routes
 from logcluster.client.sending.sender import Sender
@@ -500,7 +500,7 @@ class Producer(Generic[Value, Key]):
             Records that are already in the buffer are still sent.
         """
         sent = SentRecords()
-        remaining = iter(cast("Chunk", records))
+        remaining = iter(cast("Chunk", records)) if isinstance(records, list) else safe_to_collect(records)
         _, _, pairs, partition = checked_record(topic, None, None, headers, partition)
         self._check_open()
         while chunk := list(islice(remaining, TURN_RECORDS_MAX)):

@@ -7,8 +7,9 @@ Each function appends and accounts for the records that certainly fit. It leaves
 from __future__ import annotations
 
 from bisect import bisect_right
-from itertools import accumulate, islice
-from typing import Final
+from collections.abc import Iterable, Iterator
+from itertools import accumulate, chain, islice
+from typing import Any, Final
 
 from logcluster.client.futures import SentRecords
 from logcluster.client.records import Headers
@@ -21,6 +22,21 @@ from logcluster.client.sending.routes import Route
 RECORD_OVERHEAD_BYTES: Final = 24
 """Counted for each record beside key and value: its frame in the batch."""
 Chunk = list[bytes | tuple[bytes | None, bytes | None]]
+
+
+def safe_to_collect(records: Iterable[Any]) -> Iterator[Any]:
+    """Copy each record if the first has a mutable buffer, which a generator may refill before the chunk is appended."""
+    remaining = iter(records)
+    first = list(islice(remaining, 1))
+    parts = first[0] if first and isinstance(first[0], tuple) else first
+    is_mutable = any(isinstance(part, bytearray | memoryview) for part in parts)
+    return map(_copy, chain(first, remaining)) if is_mutable else chain(first, remaining)
+
+
+def _copy(record: object) -> object:
+    if isinstance(record, tuple):
+        return tuple(map(_copy, record))
+    return bytes(record) if isinstance(record, bytearray | memoryview) else record
 
 
 def extend(accumulator: Accumulator, batch: Batch, timestamp_ms: int, values: list[bytes]) -> int:

@@ -118,3 +118,17 @@ async def test_failed_send_many_says_of_every_record_what_became_of_it() -> None
 
 async def test_losses_that_nobody_awaited_have_no_order_to_tell_of() -> None:
     assert RecordsLost("lost", [errors.InvalidRecord("a")]).outcomes == ()
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+async def test_a_generator_may_refill_one_buffer(has_keys):
+    def records(buffer):
+        for index in range(5):
+            buffer[:] = b"%d" % index
+            yield (b"key", buffer) if has_keys else buffer
+
+    cluster = FakeCluster()
+    partitions = cluster.add_topic("t")
+    async with cluster.client() as client, client.producer() as producer:
+        await producer.send_many("t", records(bytearray()))
+    assert numbers(partitions) == [[0, 1, 2, 3, 4]]
