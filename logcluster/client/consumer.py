@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from logcluster.client.context import Context
 from logcluster.client.error_text import add_note
 from logcluster.client.fetching.chunk import Chunk
-from logcluster.client.fetching.deliveries import Deliveries
+from logcluster.client.fetching.deliveries import Deliveries, Firsts
 from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.partition_source import MakeSource
@@ -313,10 +313,11 @@ class Consumer(Generic[Value_co, Key_co]):
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
         deliveries = self._deliveries
         records: list[ConsumerRecord[Any, Any]] = []
+        taken: dict[PartitionState, Firsts] = {}
         lost_count = deliveries.lost_count
         try:
             while len(records) < max_records and deliveries.lost_count == lost_count:
-                more = deliveries.take(max_records - len(records))
+                more = deliveries.take(max_records - len(records), taken)
                 if more:
                     records += more
                 elif not await self._load(deadline_ms, has_some=bool(records)) or (
@@ -326,7 +327,7 @@ class Consumer(Generic[Value_co, Key_co]):
         except GeneratorExit:  # nobody will ever read on
             raise
         except BaseException:
-            deliveries.undo(len(records))
+            deliveries.undo(len(records), taken)
             raise
         if records:
             deliveries.arrived(self._loop_yield.looked_ms)
@@ -375,6 +376,8 @@ class Consumer(Generic[Value_co, Key_co]):
             if self._is_stopping:
                 await self._source.stopped()
                 return False
+            if self._deliveries.has_ready:
+                break  # another task has opened a batch meanwhile, which the next one must not replace
             if deliveries.records_left == 0:
                 return False
             if chunk is not None:

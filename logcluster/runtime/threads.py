@@ -34,6 +34,11 @@ def current_thread_id() -> int:
     return int(_original("get_ident")())
 
 
+def current_caller_id() -> int:
+    """Identifies the current thread or, under gevent, the current greenlet."""
+    return threading.get_ident()
+
+
 def native_lock() -> _thread.LockType:
     """A lock that blocks the whole thread. Its holder must not switch greenlets."""
     lock: _thread.LockType = _original("allocate_lock")()

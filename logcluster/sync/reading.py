@@ -7,14 +7,16 @@ did not see because of Ctrl-C is delivered again.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from itertools import groupby
+from types import TracebackType
 from typing import Any, Final, Generic
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, Key_co, Value_co
-from logcluster.sync.blocking import BlockingContext
+from logcluster.runtime.threads import current_caller_id
+from logcluster.sync.blocking import BlockingContext, Result
 
 RECORDS_PER_CALL_MAX: Final = 5_000
 
@@ -23,6 +25,24 @@ class BlockingReader(BlockingContext, Generic[Value_co, Key_co]):
     """The iteration of a blocking consumer."""
 
     _target: Consumer[Any, Any]
+    _reader_id: int | None = None
+    """The thread that has received records last."""
+
+    def __exit__(
+        self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            if error_type is None and self._reader_id not in {None, current_caller_id()} and self._is_usable:
+                # That thread may have failed or still be working. Unlike the exit, this leaves its records uncommitted.
+                self._wait(self._target.close())
+        finally:
+            super().__exit__(error_type, error, traceback)
+
+    def _wait(self, work: Coroutine[Any, Any, Result]) -> Result:
+        result = super()._wait(work)
+        if result is True or isinstance(result, list):  # a step of an iteration, or `read`
+            self._reader_id = current_caller_id()
+        return result
 
     def __iter__(self) -> Iterator[ConsumerRecord[Value_co, Key_co]]:
         """Iterate over records until the consumer ends. A later loop neither skips nor repeats records."""

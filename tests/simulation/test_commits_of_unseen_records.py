@@ -127,11 +127,14 @@ def test_a_commit_in_a_hook_leaves_the_current_records_of_other_partitions():
 
 
 @pytest.mark.parametrize(("ending", "expected"), [("raises", 2), ("cancelled", 2), ("runs", 2), ("returns", 4)])
-def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished(ending, expected):
+@pytest.mark.parametrize("way", ["directly", "child reads", "child iterates"])
+def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished(way, ending, expected):
     async def script(client):
         async def work():
-            await consumer.read(2)
-            await consumer.read(2)
+            batches = consumer.batches(max_records=2) if way == "child iterates" else None
+            for _ in range(2):
+                request = consumer.read(2) if batches is None else anext(batches)
+                await (request if way == "directly" else asyncio.ensure_future(request))
             if ending == "raises":
                 raise KeyError
             if ending != "returns":
@@ -146,6 +149,15 @@ def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
         assert await committed_count(client) == expected
+
+    play(script)
+
+
+def test_leaving_the_block_commits_what_a_child_task_has_read_for_it():
+    async def script(client):
+        async with client.consumer("t", group="g") as consumer:
+            await asyncio.ensure_future(consumer.read(2))
+        assert await committed_count(client) == 2
 
     play(script)
 

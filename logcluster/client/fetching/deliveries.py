@@ -28,6 +28,7 @@ from logcluster.model.transactions import Outcome
 Item = tuple[PartitionState, ConsumerRecord]
 Firsts = dict[int, int]
 """Of one partition the first record that is not processed, by the partition's `moves` when it was delivered."""
+Taken = dict[PartitionState, Firsts]
 _NOTHING: Final[Mapping[PartitionState, int]] = {}
 
 
@@ -64,7 +65,7 @@ class Deliveries:
         self._is_elsewhere = False
         """That loop has the current records."""
         self._current: Sequence[ConsumerRecord] | RecordColumns = ()
-        self._unprocessed: dict[PartitionState, Firsts] = {}
+        self._unprocessed: Taken = {}
         self._sources: dict[tuple[str, int], PartitionState] = {}
         """By topic and partition, what records were taken from last in a row."""
         self._confirmed: dict[PartitionState, tuple[int, int]] = {}
@@ -186,13 +187,19 @@ class Deliveries:
             self._free(1)
             self._go_back(state, self._batch.offsets[begun + count])
 
-    def take(self, count_max: int | None) -> list[ConsumerRecord]:
-        """Take records of one partition to deliver them in a row; none if none are ready."""
+    def take(self, count_max: int | None, taken: Taken | None = None) -> list[ConsumerRecord]:
+        """Take records of one partition to deliver them in a row; none if none are ready.
+
+        Args:
+            taken: is updated for `undo`, because a request of another task marks these records as processed.
+        """
         state = self._state
         rest = self._batch.records()
         records = list(rest if count_max is None else islice(rest, count_max))
         if records and state is not None:
             self._took(state, records[0].offset)
+            if taken is not None:
+                taken.setdefault(state, {}).setdefault(state.moves, records[0].offset)
         return records
 
     def take_columns(self, count_max: int | None) -> RecordColumns:
@@ -259,9 +266,9 @@ class Deliveries:
 
     # Delivering again.
 
-    def undo(self, count: int) -> None:
+    def undo(self, count: int, taken: Taken | None = None) -> None:
         """None of the `count` records that were taken in a row has reached the application: they come again."""
-        unprocessed, self._unprocessed = self._unprocessed, {}
+        unprocessed, self._unprocessed = taken or self._unprocessed, {}
         self._free(count)
         for state, firsts in unprocessed.items():
             if state.moves in firsts and state.position is not None:  # else the user has gone elsewhere meanwhile
@@ -296,6 +303,12 @@ class Deliveries:
         state.go_back(offset if state.position is None else min(offset, state.position))
 
     # What is processed.
+
+    @property
+    def has_unprocessed(self) -> bool:
+        """Whether the application holds records that were delivered sequentially."""
+        self.settle()
+        return bool(self._unprocessed)
 
     def first_unprocessed(self, state: PartitionState) -> int | None:
         """The first record of a partition that was delivered and is not processed; None: all are."""

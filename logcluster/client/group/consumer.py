@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
@@ -25,6 +25,7 @@ from logcluster.client.group.dead_letters import DeadLetterProducer
 from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
 from logcluster.client.group.processing import Processing
+from logcluster.client.group.readers import NotesCaller, Readers
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.handlers import HandlerRunner, call_on_loop
@@ -80,8 +81,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         )
         self._processing: Processing | None = None
         self._closing = asyncio.Lock()
-        self._reader: asyncio.Task[Any] | None = None
-        """The task that has requested records last."""
+        self._readers = Readers(self._group_options.member.group)
         self._has_warned_of_readers = False
         self.skipped_count = 0
         """The number of records that `process` skipped because their handler failed."""
@@ -138,8 +138,14 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
 
     # -- the reading task ----------------------------------------------------------------------------------------
 
+    if not TYPE_CHECKING:
+        __aiter__ = NotesCaller(Consumer.__aiter__)
+        batches = NotesCaller(Consumer.batches)
+        columns = NotesCaller(Consumer.columns)
+        read = NotesCaller(Consumer.read)
+
     async def _ask_for_more(self) -> None:
-        self._reader = asyncio.current_task()
+        self._readers.runner = asyncio.current_task()
         await super()._ask_for_more()
 
     async def _wait(self, fetcher: Fetcher, deadline_ms: int | None) -> None:
@@ -152,18 +158,6 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             )
         await super()._wait(fetcher, deadline_ms)
 
-    def _has_reader_finished(self) -> bool:
-        """False if another task has the current records, and is still running, was cancelled or has failed."""
-        reader = self._reader
-        if reader is None or reader is asyncio.current_task():
-            return True
-        if not reader.done() or reader.cancelling() or reader.cancelled():
-            return False
-        if (error := reader.exception()) is not None and self._deliveries.since_ms is not None:
-            # asyncio no longer reports an exception that has been retrieved.
-            logger.warning("group %s: the reading task has failed", self._group_options.member.group, exc_info=error)
-        return error is None
-
     # -- the end -------------------------------------------------------------------------------------------------
 
     async def __aexit__(
@@ -174,7 +168,8 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         if error_type is GeneratorExit:
             return  # the event loop is gone, and nothing can be waited for; the session ends by itself
         self._name_current_record(error)
-        await self._close(is_patient=error_type is None, is_done=error_type is None and self._has_reader_finished())
+        is_done = error_type is None and (not self._deliveries.has_unprocessed or self._readers.have_finished())
+        await self._close(is_patient=error_type is None, is_done=is_done)
 
     def stop(self) -> None:
         """Stop delivering records, as described for `Consumer.stop`. A handler's thread may call this too."""

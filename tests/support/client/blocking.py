@@ -43,7 +43,7 @@ def group_member(**options: Any) -> Iterator[tuple[Any, list[int]]]:
         client.admin.create_topic("t", partitions=1)
         with client.producer() as producer:
             producer.send_many("t", [b"%d" % index for index in range(50)])
-        member = client.consumer("t", group="g", start="earliest", auto_commit_interval_ms=None, **options)
+        member = client.consumer("t", group="g", start="earliest", **{"auto_commit_interval_ms": None, **options})
         assignment = member._target._assignment
         assignment.commits, assignment.member.start, assignment.member.leave = Commits(), lambda: None, leave
         with member:

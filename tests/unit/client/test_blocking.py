@@ -63,6 +63,21 @@ def test_a_commit_in_a_loop_covers_the_records_up_to_the_one_in_hand_and_no_othe
         assert committed == [4, 8]
 
 
+@pytest.mark.parametrize(("is_same_thread", "expected"), [(True, 4), (False, 2)])
+@pytest.mark.parametrize("way", ["read", "batches"])
+def test_leaving_the_block_does_not_commit_the_records_of_another_thread(way, is_same_thread, expected):
+    def work():
+        batches = member.batches(max_records=2)
+        for _ in range(2):
+            member.read(2) if way == "read" else next(batches)
+
+    with group_member(auto_commit_interval_ms=3_600_000) as (member, committed):
+        member._target._assignment.membership.member_epoch = 1
+        thread = threading.Thread(target=work)
+        thread.run() if is_same_thread else (thread.start(), thread.join())
+    assert committed == [expected]
+
+
 def test_a_loop_gets_the_records_of_an_aborted_transaction_again() -> None:
     with group_member() as (member, committed):
         offsets, identity = member._target.transactional_offsets, TransactionIdentity("pay", 7, 0)

@@ -212,6 +212,29 @@ async def test_a_seek_wins_over_an_earlier_lookup_that_is_still_under_way(monkey
         assert consumer.position(0) == 0
 
 
+async def test_two_tasks_that_share_a_consumer_receive_every_record() -> None:
+    async def loop():
+        async for record in consumer:
+            found.append(record.offset)
+            await asyncio.sleep(0.001)
+
+    found = []
+    async with two_topics(50).client() as client, client.consumer("a", start="earliest", until="end") as consumer:
+        await asyncio.gather(loop(), loop())
+    assert sorted(found) == list(range(50))
+
+
+async def test_a_cancelled_read_gives_back_its_records_after_another_task_has_read() -> None:
+    async with two_topics().client() as client, client.consumer("a", start="earliest") as consumer:
+        reading = asyncio.create_task(consumer.read(100))
+        while consumer.position(0) != 5:
+            await asyncio.sleep(0.001)
+        assert await consumer.read(1, timeout_ms=0) == []
+        reading.cancel()
+        await asyncio.wait([reading])
+        assert consumer.position(0) == 0
+
+
 async def test_cancelled_anext_ends_neither_the_iterator_nor_skips_a_record() -> None:
     cluster = two_topics()
     async with cluster.client() as client, client.consumer("a", start="earliest") as consumer:
