@@ -115,5 +115,5 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "restore-queue-histories": KnownSeed(1, duration_ms=3_000),
     "restore-queue-leases": KnownSeed(2, duration_ms=3_000),
     "restore-redelivers": KnownSeed(3, duration_ms=3_000),
-    "restore-mqtt-unacknowledged": KnownSeed(15, duration_ms=3_000),
+    "restore-mqtt-unacknowledged": KnownSeed(38, duration_ms=3_000),
 }
