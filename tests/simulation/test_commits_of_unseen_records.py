@@ -6,6 +6,9 @@ from contextlib import suppress
 import pytest
 from support.sim import backups
 
+from logcluster.client.transactions.instance import Instance
+from logcluster.model.errors import RequestTimedOut, TransactionAborted
+
 VALUES = [b"%d" % number for number in range(6)]
 
 
@@ -254,5 +257,77 @@ def test_a_cancelled_handler_that_raises_another_error_is_not_skipped():
             with suppress(TimeoutError):
                 await asyncio.wait_for(consumer.process(handle, on_error="skip"), 10)
         assert await committed_count(client) == 0
+
+    play(script)
+
+
+def test_records_beyond_max_records_are_not_skipped_when_others_are_given_back():
+    async def script(client):
+        async with client.consumer("t", group="g", max_records=8) as consumer:
+            records = await consumer.read(8)
+            consumer.give_back(records[:6])
+            assert len(await consumer.read(6)) == 6
+            assert sum(consumer.positions().values()) == 8
+
+    play(script, partitions=2)
+
+
+@pytest.mark.parametrize(("is_shared", "expected"), [(True, b"1"), (False, b"2")])
+def test_an_early_abort_rewinds_a_second_consumer_that_has_shared_a_transaction(is_shared, expected):
+    async def script(client):
+        second = client.consumer("t", group="other")
+        async with manual(client) as first, second, client.producer(transactional_id="x") as producer:
+            await second.read(1)
+            async with producer.transaction(first if is_shared else None) as transaction:
+                await transaction.commit_offsets(second)
+            await second.read(1)
+            async with producer.transaction(first) as transaction:
+                await transaction.abort()
+            assert (await second.read(1))[0].value == expected
+
+    play(script)
+
+
+def test_a_member_that_started_at_the_end_continues_with_the_records_that_a_deletion_has_left():
+    async def script(client):
+        async with client.consumer("t", group="g", start="latest") as consumer:
+            await consumer.read(1, timeout_ms=5_000)
+            consumer.pause()
+            await backups.send(client, "t", VALUES)
+            await client.admin.delete_records({("t", 0): 7})
+            consumer.resume()
+            assert [record.value for record in await consumer.read(5, timeout_ms=5_000)] == VALUES[1:]
+
+    play(script)
+
+
+@pytest.mark.parametrize("was_committed", [False, True])
+@pytest.mark.parametrize("is_bound", [False, True])
+def test_a_new_producer_after_an_unknown_outcome_skips_and_repeats_nothing(monkeypatch, was_committed, is_bound):
+    commit = Instance.commit
+
+    async def lose_the_response(*args, **kwargs):
+        if was_committed:
+            await commit(*args, **kwargs)
+        raise RequestTimedOut
+
+    async def copy(producer, consumer, records):
+        async with producer.transaction(consumer if is_bound else None) as transaction:
+            await transaction.send_many("out", [record.value for record in records])
+            await transaction.commit_offsets(consumer)
+
+    async def script(client):
+        await client.admin.create_topic("out", partitions=1)
+        async with manual(client) as consumer:
+            async with client.producer(transactional_id="x") as producer:
+                with monkeypatch.context() as patch, pytest.raises(RequestTimedOut):
+                    patch.setattr(Instance, "commit", lose_the_response)
+                    await copy(producer, consumer, await consumer.read(2))
+            async with client.producer(transactional_id="x") as producer:
+                while records := await consumer.read(2, timeout_ms=5_000):
+                    with suppress(TransactionAborted):
+                        await copy(producer, consumer, records)
+        async with client.consumer("out", start="earliest", until="end", isolation="read_committed") as copies:
+            assert [record.value async for record in copies] == VALUES
 
     play(script)

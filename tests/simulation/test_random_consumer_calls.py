@@ -24,7 +24,7 @@ class Application:
         self.rng, self.processed, self.mode, self.current = rng, processed, mode, []
         manual = {"auto_commit_interval_ms": None, "on_revoked": lambda _: self.consumer.commit()}
         options = manual if mode == "manual" else {"auto_commit_interval_ms": 20 if mode == "automatic" else None}
-        self.consumer = client.consumer("t", group="g", **options)
+        self.consumer = client.consumer("t", group="g", max_records=rng.choice([None, 25]), **options)
         self.loop, self.batches = aiter(self.consumer), self.consumer.batches(max_records=4)
 
     def finish(self):
@@ -35,7 +35,7 @@ class Application:
     async def take(self):
         self.finish()
         way = self.rng.choice(["read", "loop", "loop", "new loop", "batches"])
-        with suppress(TimeoutError):
+        with suppress(TimeoutError, StopAsyncIteration):
             async with asyncio.timeout(self.rng.choice([0, 0.002, 0.3])):
                 if way == "read":
                     records = await self.consumer.read(self.rng.choice([0, 1, 3, 9]))

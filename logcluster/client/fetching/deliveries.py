@@ -102,6 +102,9 @@ class Deliveries:
             if len(columns) > self.records_left:
                 columns = columns.part(0, self.records_left)
                 next_offset = columns.offsets[-1] + 1
+                # Reading goes on if records are given back, and later batches must not pass the rest of this one.
+                state.forget_fetched()
+                state.fetch_offset = next_offset
             self.records_left -= len(columns)
         self._batch = ReadyBatch(columns)
         self._state = state

@@ -491,6 +491,8 @@ class Fetcher:
         if policy != "error":
             logger.warning("%s: %s; resetting the position to %s", state.name, error.message, policy)
             state.start = policy
+        elif state.fetch_offset < (state.log_start_offset or 0):
+            state.start = "earliest"  # all remaining records are newer than the end that was looked up
         state.forget_fetched()
         state.position = None
         state.not_before_ms = 0

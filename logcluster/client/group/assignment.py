@@ -233,6 +233,16 @@ class Assignment(PartitionSource):
         self.unstable -= places.keys()
         await self._begin_reading(places)
 
+    def read_again(self, states: Collection[PartitionState]) -> None:
+        """Treat these partitions as lost and assigned again, so that they continue at the group's stable offsets."""
+        items = [item for item, state in self.partitions.items() if state in states]
+        for item in items:
+            self._deliveries.end(self.partitions[item])
+        self._drop(items)
+        self.unstable.update(item for item in items if item not in self.membership.to_revoke)
+        if items:
+            self.member.begin_change()
+
     async def _begin_reading(self, places: Mapping[AssignedPartition, Position | None]) -> None:
         for item in sorted(places):
             place = places[item]

@@ -141,7 +141,7 @@ class Member:
             has_changed = self.membership.answered(request, response)
             self.on_membership(self.membership)
             if has_changed:
-                self._begin_change()
+                self.begin_change()
             self._begin_watch()
             if not self.membership.has_news:
                 await self._pause(self.membership.heartbeat_interval_ms)
@@ -199,7 +199,8 @@ class Member:
 
     # -- changes of the assignment ---------------------------------------------------------------------------------
 
-    def _begin_change(self) -> None:
+    def begin_change(self) -> None:
+        """Reconcile in the background, unless that is under way."""
         if self._change is None or self._change.done():
             self._change = self._scope.spawn(self._reconcile(), name="assignment")
 

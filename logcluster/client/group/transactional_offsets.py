@@ -41,6 +41,12 @@ class TransactionalOffsets:
         self.are_explicit = False
         """The application has named the offsets of the open transaction."""
 
+    def follow_new_transaction(self) -> None:
+        """A transaction names the consumer for the first time."""
+        if self._held_back:  # another producer never learned its outcome, so only the group knows it
+            self._assignment.read_again(self._held_back)
+            self._held_back = {}
+
     def bind(self) -> None:
         """A transaction begins. From now on this consumer commits nothing by itself.
 
@@ -59,7 +65,7 @@ class TransactionalOffsets:
         self._deliveries.take_back(self._held_back)
 
     def not_added(self) -> None:
-        """A transaction has failed before it named any consumer. It was probably meant for the current records."""
+        """A transaction has failed before it named this consumer. It was probably meant for the current records."""
         self._deliveries.take_back_unless_retried(self._held_back)
 
     async def commit(

@@ -40,7 +40,7 @@ class Instance:
     Attributes:
         current: the open transaction.
         doubtful: a transaction whose commit got no response.
-        consumers: those that have taken part in its transactions.
+        consumers: those that have taken part in its transactions, and whether each has shared one with another.
         prepared: the prepared records, if the id is a token and the instance has started.
 
     Args:
@@ -51,7 +51,7 @@ class Instance:
         self.transactional_id = transactional_id
         self.current: Transaction[Any, Any] | None = None
         self.doubtful: Transaction[Any, Any] | None = None
-        self.consumers: WeakKeyDictionary[TransactionalOffsets, None] = WeakKeyDictionary()
+        self.consumers: WeakKeyDictionary[TransactionalOffsets, bool] = WeakKeyDictionary()
         self.prepared = pb.PreparedRecords()
         self._is_prepared = is_prepared
         self._timeout_ms = timeout_ms

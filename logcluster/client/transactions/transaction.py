@@ -173,7 +173,11 @@ class Transaction(Producer[Value, Key]):
 
     def _take_part(self, consumer: GroupConsumer) -> TransactionalOffsets:
         offsets = offsets_of(consumer, context=self._context)
-        self._offsets[offsets] = self._instance.consumers[offsets] = None
+        if offsets not in self._offsets:
+            offsets.follow_new_transaction()
+        self._offsets[offsets] = None
+        for one in self._offsets:
+            self._instance.consumers[one] = self._instance.consumers.get(one, False) or len(self._offsets) > 1
         return offsets
 
     def _refusal(self) -> InvalidTransactionState:
@@ -565,6 +569,7 @@ class Transaction(Producer[Value, Key]):
 
     def _rewind_earlier_consumers(self) -> None:
         """A loop that fails before `commit_offsets` and reads on would otherwise commit past its records."""
-        if self._consumer is None and not (self._offsets or self._will_prepare):
-            for offsets in self._instance.consumers:
+        names_none = self._consumer is None and not self._offsets
+        for offsets, has_shared in self._instance.consumers.items():
+            if (names_none or has_shared) and offsets not in self._offsets and not self._will_prepare:
                 offsets.not_added()

@@ -64,6 +64,9 @@ class FakeOffsets:
         self.is_empty = self.are_explicit = False
         self.refusal: BaseException | None = None
 
+    def follow_new_transaction(self) -> None:
+        pass
+
     def bind(self) -> None:
         self.heard.append("bind")
 
