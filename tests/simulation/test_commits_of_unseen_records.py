@@ -129,15 +129,31 @@ def test_a_commit_in_a_hook_leaves_the_current_records_of_other_partitions():
     play(script, partitions=2)
 
 
+async def through_wait(request):
+    (task,), _ = await asyncio.wait([asyncio.ensure_future(request)])
+    return task.result()
+
+
+WAYS = {
+    "directly": lambda request: request,
+    "task": asyncio.ensure_future,
+    "wait_for": lambda request: asyncio.wait_for(request, 1_000),
+    "gather": asyncio.gather,
+    "shield": asyncio.shield,
+    "wait": through_wait,
+}
+
+
 @pytest.mark.parametrize(("ending", "expected"), [("raises", 2), ("cancelled", 2), ("runs", 2), ("returns", 4)])
-@pytest.mark.parametrize("way", ["directly", "child reads", "child iterates"])
+@pytest.mark.parametrize("way", WAYS)
 def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished(way, ending, expected):
     async def script(client):
+        async def helper():
+            return await consumer.read(2)
+
         async def work():
-            batches = consumer.batches(max_records=2) if way == "child iterates" else None
             for _ in range(2):
-                request = consumer.read(2) if batches is None else anext(batches)
-                await (request if way == "directly" else asyncio.ensure_future(request))
+                await WAYS[way](helper())
             if ending == "raises":
                 raise KeyError
             if ending != "returns":
@@ -156,10 +172,14 @@ def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished
     play(script)
 
 
-def test_leaving_the_block_commits_what_a_child_task_has_read_for_it():
+@pytest.mark.parametrize("way", WAYS)
+def test_leaving_the_block_commits_what_a_child_task_has_read_for_it(way):
     async def script(client):
-        async with client.consumer("t", group="g") as consumer:
-            await asyncio.ensure_future(consumer.read(2))
+        async def application():
+            async with client.consumer("t", group="g") as consumer:
+                await WAYS[way](consumer.read(2))
+
+        await WAYS[way](application())
         assert await committed_count(client) == 2
 
     play(script)

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import Any
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
@@ -25,12 +25,13 @@ from logcluster.client.group.dead_letters import DeadLetterProducer
 from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
 from logcluster.client.group.processing import Processing
-from logcluster.client.group.readers import NotesCaller, Readers
+from logcluster.client.group.readers import Readers
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord, Handler, Key_co, PartitionKey, Value_co
+from logcluster.client.resumable import Renew
 from logcluster.client.typed.columns import with_decoded
 from logcluster.client.typed.formats import Formats, check_untyped_handler
 from logcluster.model.errors import InvalidRequest, LogClusterError
@@ -138,14 +139,13 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
 
     # -- the reading task ----------------------------------------------------------------------------------------
 
-    if not TYPE_CHECKING:
-        __aiter__ = NotesCaller(Consumer.__aiter__)
-        batches = NotesCaller(Consumer.batches)
-        columns = NotesCaller(Consumer.columns)
-        read = NotesCaller(Consumer.read)
+    def _records(self, renew: Renew) -> AsyncGenerator[ConsumerRecord[Any, Any], None]:
+        if asyncio._get_running_loop() is not None:
+            self._readers.note_request()  # a loop begins with the buffered records, without a request
+        return super()._records(renew)
 
     async def _ask_for_more(self) -> None:
-        self._readers.runner = asyncio.current_task()
+        self._readers.note_request()
         await super()._ask_for_more()
 
     async def _wait(self, fetcher: Fetcher, deadline_ms: int | None) -> None:

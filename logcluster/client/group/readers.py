@@ -4,30 +4,31 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 logger = logging.getLogger("logcluster.client")
 
 
 class Readers:
-    """The tasks behind the latest request for records.
-
-    Attributes:
-        caller: has called `read`, or has created the iterator.
-        runner: has run the request. It differs from the caller under `asyncio.wait_for` or `asyncio.gather`.
-    """
+    """The task that has requested records last, and those that waited for it, as in `asyncio.wait_for`."""
 
     def __init__(self, group: str) -> None:
         self._group = group
-        self.caller: asyncio.Task[Any] | None = None
-        self.runner: asyncio.Task[Any] | None = None
+        self._tasks: list[asyncio.Task[Any]] = []
+
+    def note_request(self) -> None:
+        """The current task requests records."""
+        task = asyncio.current_task()
+        if task is not None and self._tasks[:1] != [task]:
+            self._tasks = _with_waiters(task)
 
     def have_finished(self) -> bool:
-        """False if one of them is another task that is still running, was cancelled or has failed."""
-        for task in (self.caller, self.runner):
-            if task is None or task is asyncio.current_task():
-                continue
+        """False if a task between the request and the current task is still running, was cancelled or has failed."""
+        for task in self._tasks:
+            if task is asyncio.current_task():
+                break
             if not task.done() or task.cancelling() or task.cancelled():
                 return False
             if (error := task.exception()) is not None:
@@ -37,18 +38,20 @@ class Readers:
         return True
 
 
-class NotesCaller:
-    """A reading method of a group consumer, whose lookup notes the calling task.
+def _with_waiters(task: asyncio.Task[Any]) -> list[asyncio.Task[Any]]:
+    """A task and the tasks that wait for it, directly or not, nearest first."""
+    futures: list[asyncio.Future[Any]] = [task]
+    for future in futures:
+        # Before Python 3.14, only the callbacks show who waits. Without them, only the task itself is known.
+        for callback, _context in getattr(future, "_callbacks", None) or ():
+            futures += [one for one in _bound_to(callback) if isinstance(one, asyncio.Future) and one not in futures]
+    return [future for future in futures if isinstance(future, asyncio.Task)]
 
-    A coroutine cannot do that itself, because it may run in another task than the one that created it.
-    """
 
-    def __init__(self, method: Callable[..., object]) -> None:
-        self._method = method
-
-    def __get__(self, consumer: Any, owner: type) -> object:
-        if consumer is not None:
-            loop = asyncio._get_running_loop()
-            is_on_loop = loop is not None and loop is consumer._context.origin.loop
-            consumer._readers.caller = asyncio.current_task() if is_on_loop else None
-        return self._method.__get__(consumer, owner)
+def _bound_to(callback: object) -> Iterator[object]:
+    """The objects behind a bound method, a `functools.partial` or a closure."""
+    yield getattr(callback, "__self__", None)
+    yield from getattr(callback, "args", ())
+    for cell in getattr(callback, "__closure__", None) or ():
+        with suppress(ValueError):  # the cell is empty
+            yield cell.cell_contents
