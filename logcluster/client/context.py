@@ -65,8 +65,8 @@ class Context:
         return self.connections.origin
 
     def cluster_time_ms(self) -> int:
-        """The time by which delays and times to live are stamped and judged."""
-        return self.connections.cluster_clock.now_ms()
+        """The time by which delays and times to live are stamped."""
+        return self.connections.cluster_clock.stamp_ms()
 
     @property
     def cache(self) -> MetadataCache:

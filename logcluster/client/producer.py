@@ -360,7 +360,8 @@ class Producer(Generic[Value, Key]):
             timing = Timing(deliver_at_ms, delay_ms, ttl_ms, priority, message_id)
             return self._take_timed(topic, value, key, headers, partition, timestamp_ms, timing)
         if timestamp_ms is None:
-            timestamp_ms = self._cluster_clock.now_ms()
+            clock = self._cluster_clock
+            timestamp_ms = now_ms if (now_ms := clock.now_ms()) >= clock.floor_ms else clock.stamp_ms()
         elif type(timestamp_ms) is not int or not 0 <= timestamp_ms <= PLAUSIBLE_TIMESTAMP_MS_MAX:
             timestamp_ms = self._unusual_timestamp(timestamp_ms)
         try:
@@ -550,7 +551,7 @@ class Producer(Generic[Value, Key]):
     ) -> int:
         """Append records of the chunk from `begin` on until the buffer is full; returns where to go on."""
         self._check_open()
-        timestamp_ms = self._cluster_clock.now_ms()
+        timestamp_ms = self._cluster_clock.stamp_ms()
         if not self._is_known(topic):
             return self._hold_chunk(topic, chunk, begin, partition, headers, sent)
         are_values = not headers and set(map(type, chunk)) == {bytes}
@@ -583,7 +584,7 @@ class Producer(Generic[Value, Key]):
         sent: SentRecords,
     ) -> int:
         """As `_append_chunk`, of a topic that is not known yet."""
-        timestamp_ms = self._cluster_clock.now_ms()
+        timestamp_ms = self._cluster_clock.stamp_ms()
         for position in range(begin, len(chunk)):
             key, value = key_and_value(chunk[position])
             try:

@@ -63,6 +63,11 @@ def suspended_ms() -> int:
     return (time.clock_gettime_ns(with_sleep) - _monotonic_ns()) // 1_000_000
 
 
+def wall_offset_ms() -> int:
+    """See `set_wall_offset`."""
+    return _wall_offset_ms
+
+
 def set_wall_offset(offset_ms: int) -> None:
     """Put the wall clock of every `SystemClock` in this process ahead of the machine's; only for tests."""
     global _wall_offset_ms

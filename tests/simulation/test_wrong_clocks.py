@@ -161,6 +161,23 @@ def test_the_clock_of_a_client_does_not_expire_records(producer_ms, consumer_ms)
     backups.play(script)
 
 
+@pytest.mark.parametrize("jump_ms", [-2 * HOUR_MS, 2 * HOUR_MS])
+def test_a_jump_of_the_clock_of_a_running_client_expires_no_record(jump_ms):
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1)
+        async with client.producer() as producer, client.consumer("t", start="earliest") as consumer:
+            began_ms = world.driver.clock.now_ms()
+            await producer.send("t", b"before", ttl_ms=HOUR_MS)
+            world.driver.clock.skew_ms = jump_ms
+            await producer.send("t", b"plain")
+            await producer.send("t", b"after", ttl_ms=HOUR_MS)
+            records = await consumer.read(3, timeout_ms=100)
+        assert [record.value for record in records] == [b"before", b"plain", b"after"]
+        assert min(record.timestamp_ms for record in records) >= began_ms - 1_000
+
+    backups.play(script)
+
+
 def test_a_producer_whose_clock_is_behind_does_not_shorten_retention():
     async def script(world, client):
         await client.admin.create_topic("t", partitions=1, config={"retention.ms": HOUR_MS})

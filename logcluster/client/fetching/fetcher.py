@@ -104,7 +104,7 @@ class Fetcher:
         self._policy = context.policy
         self._scope = scope
         self._options = options
-        self._expiry_clock = None if options.with_expired else context.cluster_time_ms
+        self._expiry_clock = None if options.with_expired else context.connections.cluster_clock.expiry_ms
         self._discard = discard
         self._replicas = ReadReplicas(context.metadata, context.clock)
         self._throttling = Throttling(context.clock, doing="reads")

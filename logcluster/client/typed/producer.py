@@ -225,7 +225,7 @@ class TypedProducer(Producer[Any, Any]):
         self._check_open()
         self._context.origin.check_thread()
         _, _, pairs, partition = checked_record(topic, None, None, headers, partition)
-        now_ms = self._cluster_clock.now_ms()
+        now_ms = self._cluster_clock.stamp_ms()
         deliver_at_ms = timing.resolve(now_ms)
         if deliver_at_ms is not None or timing.message_id is not None:
             self._check_side_record(timing, timestamp_ms)
