@@ -383,7 +383,7 @@ class Consumer(Generic[Value_co, Key_co]):
             if chunk is not None:
                 if has_some and chunk.error is not None:
                     return False
-                self._open_next_batch(chunk)
+                self._deliver_from(chunk)
                 continue
             if self._source.is_finished:
                 return False
@@ -420,6 +420,14 @@ class Consumer(Generic[Value_co, Key_co]):
                 await fetcher.wait()
         except TimeoutError:
             return
+
+    def _deliver_from(self, chunk: Chunk) -> None:
+        try:
+            self._open_next_batch(chunk)
+        except BaseException:
+            if chunk.error is None:  # for example a MemoryError; the batch has left the chunk, and must not be passed
+                chunk.state.forget_fetched()
+            raise
 
     def _open_next_batch(self, chunk: Chunk) -> None:
         """Decode one more batch of the chunk, or drop the chunk when nothing of it is left."""

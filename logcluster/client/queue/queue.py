@@ -592,6 +592,8 @@ def _settle_automatically(worker: Worker, delivery: Delivery, outcome: Outcome) 
     if chosen is ACCEPT:
         # With an empty inbox, the next record may depend on this accept. A retry may not survive another crash.
         return worker.settler.accept(lease, offset, is_busy=bool(worker.inbox.ready) and not lease.failure_count)
+    if chosen is None and outcome is not ACCEPT and offset not in lease.outcomes:
+        lease.intended[offset] = outcome  # the lock is lost, but a handler around the failed block must not accept late
     return None if chosen is None else worker.settle_by_itself({lease: (offset,)}, chosen)
 
 

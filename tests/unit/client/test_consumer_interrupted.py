@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from contextlib import aclosing
 from typing import Any
+from unittest import mock
 
 import pytest
 from support.client.fake_cluster import FakeCluster, ModelPartition
 
 from logcluster import sync
 from logcluster.client.consumer import Consumer
-from logcluster.client.fetching import fetcher
+from logcluster.client.fetching import chunk, fetcher
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.builder import build_batch
@@ -233,6 +234,14 @@ async def test_a_cancelled_read_gives_back_its_records_after_another_task_has_re
         reading.cancel()
         await asyncio.wait([reading])
         assert consumer.position(0) == 0
+
+
+async def test_an_unexpected_error_while_decoding_skips_no_batch(monkeypatch) -> None:
+    async with two_topics(30).client() as client, client.consumer("a", start="earliest", until="end") as consumer:
+        with monkeypatch.context() as patch, pytest.raises(MemoryError):
+            patch.setattr(chunk, "decode_columns", mock.Mock(side_effect=MemoryError))
+            await consumer.read(1)
+        assert [record.offset async for record in consumer] == list(range(30))
 
 
 async def test_cancelled_anext_ends_neither_the_iterator_nor_skips_a_record() -> None:

@@ -99,6 +99,22 @@ async def test_a_failed_block_is_not_accepted_when_its_handler_returns(ending):
 
 
 @in_virtual_time
+async def test_a_block_that_fails_after_losing_its_lock_is_not_accepted_either():
+    cluster = make(partitions=1, records=1)
+    async with cluster.client() as client, client.queue("jobs", group="workers") as queue:
+
+        async def handle(delivery):
+            queue.stop()
+            with suppress(KeyError):
+                async with delivery:
+                    delivery._lease.place.forget(delivery._lease, [delivery.offset])
+                    raise KeyError
+
+        await queue.process(handle)
+    assert ACCEPT not in [one.kind for one in sent(cluster)]
+
+
+@in_virtual_time
 async def test_the_time_limit_does_not_release_what_is_being_accepted():
     cluster = make(partitions=1, records=1)
 
