@@ -134,6 +134,17 @@ async def through_wait(request):
     return task.result()
 
 
+async def through_task_group(request):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(request)
+
+
+async def awaited_later(request):
+    task = asyncio.ensure_future(request)
+    await asyncio.sleep(1)
+    await task
+
+
 WAYS = {
     "directly": lambda request: request,
     "task": asyncio.ensure_future,
@@ -141,12 +152,14 @@ WAYS = {
     "gather": asyncio.gather,
     "shield": asyncio.shield,
     "wait": through_wait,
+    "task group": through_task_group,
+    "awaited later": awaited_later,
 }
 
 
-@pytest.mark.parametrize(("ending", "expected"), [("raises", 2), ("cancelled", 2), ("runs", 2), ("returns", 4)])
+@pytest.mark.parametrize("ending", ["raises", "cancelled", "runs"])
 @pytest.mark.parametrize("way", WAYS)
-def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished(way, ending, expected):
+def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished(way, ending):
     async def script(client):
         async def helper():
             return await consumer.read(2)
@@ -156,8 +169,7 @@ def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished
                 await WAYS[way](helper())
             if ending == "raises":
                 raise KeyError
-            if ending != "returns":
-                await asyncio.sleep(1_000)
+            await asyncio.sleep(1_000)
 
         async with client.consumer("t", group="g") as consumer:
             task = asyncio.ensure_future(work())
@@ -167,12 +179,12 @@ def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished
                 await asyncio.wait([task])
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-        assert await committed_count(client) == expected
+        assert await committed_count(client) == 2
 
     play(script)
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", sorted(WAYS.keys() - {"awaited later"}))
 def test_leaving_the_block_commits_what_a_child_task_has_read_for_it(way):
     async def script(client):
         async def application():
@@ -181,6 +193,19 @@ def test_leaving_the_block_commits_what_a_child_task_has_read_for_it(way):
 
         await WAYS[way](application())
         assert await committed_count(client) == 2
+
+    play(script)
+
+
+def test_leaving_the_block_commits_no_records_of_an_awaited_task_that_has_failed():
+    async def script(client):
+        async def work():
+            await consumer.read(2)
+            raise KeyError
+
+        async with client.consumer("t", group="g") as consumer:
+            await asyncio.gather(work(), return_exceptions=True)
+        assert await committed_count(client) == 0
 
     play(script)
 

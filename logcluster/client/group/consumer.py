@@ -12,7 +12,7 @@ import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any
+from typing import Any, Self
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
@@ -138,6 +138,11 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         return self._assignment.is_finished
 
     # -- the reading task ----------------------------------------------------------------------------------------
+
+    async def __aenter__(self) -> Self:
+        await super().__aenter__()
+        self._readers.note_opening()
+        return self
 
     def _records(self, renew: Renew) -> AsyncGenerator[ConsumerRecord[Any, Any], None]:
         if asyncio._get_running_loop() is not None:
