@@ -256,6 +256,13 @@ class Consumer(Generic[Value_co, Key_co]):
         """
         self._deliveries.seen_elsewhere(count)
 
+    def mark_processed(self) -> None:
+        """Mark the current records as processed, because the thread that has read them leaves the consumer's block.
+
+        Used by the client itself; not for applications.
+        """
+        self._deliveries.processed()
+
     async def take_batch(self, max_records: int) -> list[ConsumerRecord[Any, Any]] | None:
         """Return at least one record of one partition, or `None` at the end.
 

@@ -34,9 +34,9 @@ def current_thread_id() -> int:
     return int(_original("get_ident")())
 
 
-def current_caller_id() -> int:
-    """Identifies the current thread or, under gevent, the current greenlet."""
-    return threading.get_ident()
+def current_caller() -> object:
+    """Identifies the current thread or, under gevent, the current greenlet. Unlike an ID, it is never reused."""
+    return threading.current_thread()
 
 
 def native_lock() -> _thread.LockType:

@@ -83,6 +83,13 @@ class BlockingConsumer(BlockingReader[Value_co, Key_co], of=_Consumer):
         """
         return self._iterate(lambda: self._target.columns(max_records=max_records, max_wait_ms=max_wait_ms))
 
+    def mark_processed(self) -> None:
+        """Mark the current records as processed, because the thread that has read them leaves the consumer's block.
+
+        Used by the client itself; not for applications.
+        """
+        self._call(self._target.mark_processed)
+
     def read(self, max_records: int, *, timeout_ms: int | None = None) -> list[ConsumerRecord[Value_co, Key_co]]:
         """Read up to `max_records` records.
 

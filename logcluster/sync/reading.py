@@ -15,7 +15,7 @@ from typing import Any, Final, Generic
 from logcluster.client.consumer import Consumer
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, Key_co, Value_co
-from logcluster.runtime.threads import current_caller_id
+from logcluster.runtime.threads import current_caller
 from logcluster.sync.blocking import BlockingContext, Result
 
 RECORDS_PER_CALL_MAX: Final = 5_000
@@ -25,23 +25,22 @@ class BlockingReader(BlockingContext, Generic[Value_co, Key_co]):
     """The iteration of a blocking consumer."""
 
     _target: Consumer[Any, Any]
-    _reader_id: int | None = None
+    _reader: object = None
     """The thread that has received records last."""
 
     def __exit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         try:
-            if error_type is None and self._reader_id not in {None, current_caller_id()} and self._is_usable:
-                # That thread may have failed or still be working. Unlike the exit, this leaves its records uncommitted.
-                self._wait(self._target.close())
+            if error_type is None and self._reader is current_caller() and self._is_usable:
+                self._call(self._target.mark_processed)  # another thread may have failed, or still be working
         finally:
             super().__exit__(error_type, error, traceback)
 
     def _wait(self, work: Coroutine[Any, Any, Result]) -> Result:
         result = super()._wait(work)
         if result is True or isinstance(result, list):  # a step of an iteration, or `read`
-            self._reader_id = current_caller_id()
+            self._reader = current_caller()
         return result
 
     def __iter__(self) -> Iterator[ConsumerRecord[Value_co, Key_co]]:

@@ -1,7 +1,7 @@
 """A group's offset passes no record that its application has not finished with."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 from support.sim import backups
@@ -113,9 +113,15 @@ def test_a_commit_in_a_hook_leaves_the_records_of_a_block_that_fails():
     play(script)
 
 
-def test_a_commit_in_a_hook_leaves_the_current_records_of_other_partitions():
+@pytest.mark.parametrize("is_awaited", [True, False])
+def test_a_commit_in_a_hook_leaves_the_current_records_of_other_partitions(is_awaited):
     async def script(client):
-        first = client.consumer("t", group="g", auto_commit_interval_ms=None, on_revoked=lambda _: first.commit())
+        def commit(_partitions):
+            commits.append(asyncio.ensure_future(first.commit()))
+            return commits[-1] if is_awaited else None
+
+        commits = []
+        first = client.consumer("t", group="g", auto_commit_interval_ms=None, on_revoked=commit)
         async with first:
             await first.read(12)
             await first.seek(0, partition=0)
@@ -124,7 +130,9 @@ def test_a_commit_in_a_hook_leaves_the_current_records_of_other_partitions():
                 await asyncio.sleep(10)
                 offsets = await client.admin.groups.offsets("g")
                 assert first.assignment == [("t", 0)]
-                assert (offsets["t", 0].offset, offsets["t", 1].offset) == (0, 6)
+                assert offsets["t", 0].offset == 0
+                assert not is_awaited or offsets["t", 1].offset == 6
+        await asyncio.gather(*commits, return_exceptions=True)
 
     play(script, partitions=2)
 
@@ -205,6 +213,21 @@ def test_leaving_the_block_commits_no_records_of_an_awaited_task_that_has_failed
 
         async with client.consumer("t", group="g") as consumer:
             await asyncio.gather(work(), return_exceptions=True)
+        assert await committed_count(client) == 0
+
+    play(script)
+
+
+def test_a_task_that_only_closes_commits_no_records_of_a_reader_that_has_given_up():
+    async def script(client):
+        async def work():
+            await consumer.read(2)
+
+        stack = AsyncExitStack()
+        consumer = await stack.enter_async_context(client.consumer("t", group="g"))
+        reader = asyncio.ensure_future(work())
+        await asyncio.sleep(10)
+        await asyncio.gather(reader, stack.aclose())
         assert await committed_count(client) == 0
 
     play(script)

@@ -50,7 +50,8 @@ logger = logging.getLogger("logcluster.client")
 
 UNSTABLE_PAUSE_MS: Final = 100
 """Between two questions whether a transaction has ended."""
-_hook_call: Final[ContextVar[object]] = ContextVar("logcluster_hook", default=None)
+is_in_hook: Final = ContextVar("logcluster_hook", default=False)
+"""True in `on_assigned` and `on_revoked`, and in the tasks that they start."""
 
 
 class Assignment(PartitionSource):
@@ -104,7 +105,6 @@ class Assignment(PartitionSource):
         self._refused_topics: Stalls[str] = Stalls(context.clock, action="read topic")
         self._has_left = False
         """It is no member any more, and will be none."""
-        self._hook_calls: set[object] = set()
 
     # -- for the consumer --------------------------------------------------------------------------------------------
 
@@ -194,7 +194,7 @@ class Assignment(PartitionSource):
             for state in self.partitions.values():
                 state.is_paused = True
             await self.commit_by_itself()
-            await self._call(self._options.on_revoked, self._names(self.partitions))
+            await _call(self._options.on_revoked, self._names(self.partitions))
             await self.member.leave()
         finally:
             if self._background_loop is not None:
@@ -257,7 +257,7 @@ class Assignment(PartitionSource):
                 state.last_epoch = place.leader_epoch
                 self._deliveries.note_committed(state, place.offset)
             self.partitions[item] = state
-        await self._call(self._options.on_assigned, self._names(places))
+        await _call(self._options.on_assigned, self._names(places))
         if self._fetcher is not None:
             self._fetcher.pump()
 
@@ -309,7 +309,7 @@ class Assignment(PartitionSource):
             await self._has_progress.wait()
         if self._options.auto_commit_interval_ms is not None:
             await self._commit_processed(partitions)
-        await self._call(self._options.on_revoked, self._names(partitions))
+        await _call(self._options.on_revoked, self._names(partitions))
         if normalize_point(self._options.start) == "latest":  # otherwise the next member would skip to the present end
             await self._commit_automatically(partitions, self._deliveries.start_to_commit)
         self._drop(partitions)
@@ -348,7 +348,7 @@ class Assignment(PartitionSource):
                 self._deliveries.end(self.partitions[item])
         names = self._names(partitions)
         self._drop(partitions)
-        await self._call(self._options.on_revoked, names)
+        await _call(self._options.on_revoked, names)
 
     def refused(self, error: LogClusterError | None) -> None:
         """Let the next read raise this error; None withdraws one that was not raised yet."""
@@ -461,24 +461,18 @@ class Assignment(PartitionSource):
             await self._clock.sleep_ms(interval_ms)
             await self.commit_by_itself()
 
-    # -- hooks -------------------------------------------------------------------------------------------------------
 
-    @property
-    def is_asked_by_hook(self) -> bool:
-        """Whether the caller is a hook that is still running, or a task that such a hook has started."""
-        return _hook_call.get() in self._hook_calls
-
-    async def _call(self, hook: Hook | None, names: list[TopicPartition]) -> None:
-        """Call a hook; one that fails is logged, because nothing of what happens can be undone."""
-        if hook is None or not names:
-            return
-        _hook_call.set(call := object())
-        self._hook_calls.add(call)
-        try:
-            result = hook(names)
-            if inspect.isawaitable(result):
-                await result
-        except Exception:
-            logger.exception("an on_assigned or on_revoked callback failed")
-        finally:
-            self._hook_calls.discard(call)
+async def _call(hook: Hook | None, names: list[TopicPartition]) -> None:
+    """Call a hook; one that fails is logged, because nothing of what happens can be undone."""
+    if hook is None or not names:
+        return
+    was_in_hook = is_in_hook.get()
+    is_in_hook.set(True)
+    try:
+        result = hook(names)
+        if inspect.isawaitable(result):
+            await result
+    except Exception:
+        logger.exception("an on_assigned or on_revoked callback failed")
+    finally:
+        is_in_hook.set(was_in_hook)

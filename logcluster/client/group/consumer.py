@@ -12,7 +12,7 @@ import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
@@ -20,7 +20,7 @@ from logcluster.client.fetching.deliveries import Deliveries, Item
 from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.subscription import Subscription
-from logcluster.client.group.assignment import Assignment
+from logcluster.client.group.assignment import Assignment, is_in_hook
 from logcluster.client.group.dead_letters import DeadLetterProducer
 from logcluster.client.group.failures import FailedRecords, OnError
 from logcluster.client.group.options import GroupOptions
@@ -139,11 +139,6 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
 
     # -- the reading task ----------------------------------------------------------------------------------------
 
-    async def __aenter__(self) -> Self:
-        await super().__aenter__()
-        self._readers.note_opening()
-        return self
-
     def _records(self, renew: Renew) -> AsyncGenerator[ConsumerRecord[Any, Any], None]:
         if asyncio._get_running_loop() is not None:
             self._readers.note_request()  # a loop begins with the buffered records, without a request
@@ -250,7 +245,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             is_handler = self._processing is not None and self._processing.is_asked_by_only_handler()
             seen_offset = partial(self._deliveries.seen_offset, includes_handled=is_handler)
             # A hook runs beside the application's loop, which may be in the middle of its records.
-            offset_of = self._deliveries.commit_limit if self._assignment.is_asked_by_hook else seen_offset
+            offset_of = self._deliveries.commit_limit if is_in_hook.get() else seen_offset
             wanted = {state: offset for state in self._subscription.states if (offset := offset_of(state)) is not None}
         else:
             wanted = {self._state(key): offset for key, offset in offsets.items()}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import logging
 from collections.abc import Iterator
 from contextlib import suppress
@@ -18,23 +19,21 @@ class Readers:
     def __init__(self, group: str) -> None:
         self._group = group
         self._tasks: list[asyncio.Task[Any]] = []
-        self._opener: asyncio.Task[Any] | None = None
-
-    def note_opening(self) -> None:
-        """The current task enters the consumer's block."""
-        self._opener = asyncio.current_task()
+        self._is_bridged = False
+        """Synchronous code waits for the request. It runs every call in a new task, including the close."""
 
     def note_request(self) -> None:
         """The current task requests records."""
         task = asyncio.current_task()
         if task is not None and self._tasks[:1] != [task]:
-            self._tasks = _with_waiters(task)
+            futures = _with_waiters(task)
+            self._tasks = [future for future in futures if isinstance(future, asyncio.Task)]
+            self._is_bridged = any(_leaves_loop(callback) for future in futures for callback in _callbacks(future))
 
     def have_finished(self) -> bool:
         """Whether the current task made the request or waited for it, and all tasks in between have succeeded."""
         current = asyncio.current_task()
-        # A program that bridges from threads runs every call in a new task, so only their results say anything.
-        if current is self._opener and current not in self._tasks:
+        if current not in self._tasks and not self._is_bridged:
             return False
         for task in takewhile(lambda task: task is not current, self._tasks):
             if not task.done() or task.cancelling() or task.cancelled():
@@ -46,14 +45,24 @@ class Readers:
         return True
 
 
-def _with_waiters(task: asyncio.Task[Any]) -> list[asyncio.Task[Any]]:
-    """A task and the tasks that wait for it, directly or not, nearest first."""
+def _with_waiters(task: asyncio.Task[Any]) -> list[asyncio.Future[Any]]:
+    """A task and the futures that wait for it, directly or not, nearest first."""
     futures: list[asyncio.Future[Any]] = [task]
     for future in futures:
-        # Before Python 3.14, only the callbacks show who waits. A waiter that is missed causes a redelivery.
-        for callback, _context in getattr(future, "_callbacks", None) or ():
+        for callback in _callbacks(future):
             futures += [one for one in _bound_to(callback) if isinstance(one, asyncio.Future) and one not in futures]
-    return [future for future in futures if isinstance(future, asyncio.Task)]
+    return futures
+
+
+def _callbacks(future: asyncio.Future[Any]) -> list[object]:
+    """Before Python 3.14, only these show who waits. A waiter that is missed causes a redelivery."""
+    return [callback for callback, _context in getattr(future, "_callbacks", None) or ()]
+
+
+def _leaves_loop(callback: object) -> bool:
+    """Whether a callback is that of `run_until_complete` or `run_coroutine_threadsafe`."""
+    is_for_thread = any(isinstance(one, concurrent.futures.Future) for one in _bound_to(callback))
+    return is_for_thread or getattr(callback, "__name__", "") == "_run_until_complete_cb"
 
 
 def _bound_to(callback: object) -> Iterator[object]:
