@@ -39,6 +39,11 @@ def current_caller() -> object:
     return threading.current_thread()
 
 
+def is_thread_future(value: object) -> bool:
+    """Whether a value is a future for which a thread can wait."""
+    return isinstance(value, Future)
+
+
 def native_lock() -> _thread.LockType:
     """A lock that blocks the whole thread. Its holder must not switch greenlets."""
     lock: _thread.LockType = _original("allocate_lock")()

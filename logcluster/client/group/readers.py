@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import takewhile
 from typing import Any
+
+from logcluster.runtime.threads import is_thread_future
 
 logger = logging.getLogger("logcluster.client")
 
@@ -61,7 +62,7 @@ def _callbacks(future: asyncio.Future[Any]) -> list[object]:
 
 def _leaves_loop(callback: object) -> bool:
     """Whether a callback is that of `run_until_complete` or `run_coroutine_threadsafe`."""
-    is_for_thread = any(isinstance(one, concurrent.futures.Future) for one in _bound_to(callback))
+    is_for_thread = any(map(is_thread_future, _bound_to(callback)))
     return is_for_thread or getattr(callback, "__name__", "") == "_run_until_complete_cb"
 
 
