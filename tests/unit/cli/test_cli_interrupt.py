@@ -7,8 +7,10 @@ import pty
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
+import psutil
 import pytest
 
 INTERRUPT_ITSELF = "import os, signal, time\nos.kill(os.getpid(), signal.SIGINT)\ntime.sleep(60)\n"
@@ -67,6 +69,9 @@ def test_interrupt_at_a_prompt_ends_the_command(arguments: tuple[str, ...], tmp_
     try:
         assert process.stderr is not None
         asked = process.stderr.read(10)
+        # Python misses a signal that arrives between its last check and the blocking read.
+        while psutil.Process(process.pid).status() == psutil.STATUS_RUNNING:
+            time.sleep(0.01)
         process.send_signal(signal.SIGINT)
         _, rest = process.communicate()
     finally:
