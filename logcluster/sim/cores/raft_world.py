@@ -45,6 +45,7 @@ from logcluster.core.raft.messages import (
     VoteResponse,
 )
 from logcluster.core.raft.node import RaftNode
+from logcluster.model.errors import CorruptLog
 from logcluster.model.invariants import InvariantViolation
 from logcluster.sim.cores.raft_checks import RaftChecks
 from logcluster.sim.cores.raft_disk import RaftDisk
@@ -212,7 +213,7 @@ class RaftWorld(Schedule):
             for effect in effects:
                 self._execute(member, effect)
             node.check()
-        except InvariantViolation as violation:
+        except (InvariantViolation, CorruptLog) as violation:
             book.find("core-invariant", f"n{member.node_id}: {violation}")
             self.crash(member)
             return []
