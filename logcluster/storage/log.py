@@ -330,6 +330,8 @@ class PartitionLog:
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
             active.append(data, headers, self._config, self.space)
+            if now_ms is not None and not now_ms // 2 <= active.max_timestamp_ms <= now_ms:
+                active.store_last_write()
             failpoint("storage.log.append.after_write")
         except OSError as error:
             raise self._append_failed(error) from error

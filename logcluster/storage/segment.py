@@ -9,7 +9,7 @@ are read; the log decides what they mean.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from logcluster.model.epochs import LeaderEpochHistory
@@ -19,7 +19,7 @@ from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord, read_marker
 from logcluster.record.header import CONTROL_FLAG
-from logcluster.record.timestamps import NO_TIMESTAMP
+from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan
 from logcluster.storage.checkpoints import read_whole, write_whole
@@ -31,6 +31,8 @@ from logcluster.storage.log_config import LogConfig
 LOG_SUFFIX: Final = ".log"
 INDEX_SUFFIX: Final = ".index"
 DELETED_SUFFIX: Final = ".deleted"
+_RESTART_MS_MIN: Final = 100
+"""A timestamp that is no further ahead has passed before the broker can restart."""
 
 
 def segment_stem(base_offset: int) -> str:
@@ -309,6 +311,12 @@ class Segment:
     def last_write_ms(self) -> int:
         """When the last batch was written, by the machine's clock unless that was behind; asks the disk."""
         return max(self._filesystem.modified_ms(self.path), self.appended_ms)
+
+    def store_last_write(self) -> None:
+        """Set the file's time to `appended_ms` if the segment ages by it, because the machine's clock may be behind."""
+        if not is_plausible(self.max_timestamp_ms, self.appended_ms + _RESTART_MS_MIN):
+            with suppress(OSError):  # the batch is written, so the append must not fail
+                self._filesystem.set_modified_ms(self.path, self.appended_ms)
 
     @contextmanager
     def keeping_last_write(self) -> Iterator[None]:

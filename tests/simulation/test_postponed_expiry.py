@@ -9,6 +9,8 @@ from support.sim.mqtt_sessions import MqttCluster
 from support.sim.relays import Relays
 from support.sim.tiered_cluster import play_tiered, values
 
+from logcluster.api.typed_records import PACKED_AT_ONCE_COUNT_MAX
+from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.requests import Will
 from logcluster.model.header_names import MESSAGE_ID_HEADER
@@ -16,6 +18,8 @@ from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.routing.messages import Message
 from logcluster.node.leases import LeasesComponent
 from logcluster.node.queues import Queues
+from logcluster.wire.gen.logcluster.v1.data_pb2 import PartitionProduce, ProduceRequest
+from logcluster.wire.gen.logcluster.v1.record_pb2 import Record, RecordList
 
 pytestmark = pytest.mark.medium
 
@@ -157,6 +161,37 @@ def test_a_message_in_an_exclusive_queue_survives_the_correction_of_the_clock():
         assert inbox.numbers == [1]
 
     Relays(brokers=1, settings=SETTINGS).run(script)
+
+
+def test_an_old_record_in_an_amqp_queue_survives_the_correction_of_the_clock():
+    async def script(cluster):
+        world, clock = cluster.world, cluster.nodes[0].clock
+        await restart(world, -12 * HOUR_MS)
+        queue = await cluster.declare("events", message_ttl=HOUR_MS)
+        clock.skew_ms = 0
+        async with world.connect(world.driver) as client:
+            await backups.send(client, queue.topic, [b"1"], timestamp_ms=clock.now_ms() - 24 * HOUR_MS)
+        await world.sleep_ms(GRACE_MS + 3_000)
+        _, inbox = await cluster.consume(0, queue)
+        await asyncio.sleep(1)
+        assert inbox.numbers == [1]
+
+    Relays(brokers=1, settings=SETTINGS).run(script)
+
+
+@pytest.mark.parametrize("count", [1, PACKED_AT_ONCE_COUNT_MAX + 1])
+def test_grpc_records_without_timestamps_survive_the_correction_of_the_clock(count):
+    async def script(world, client):
+        await restart(world, -12 * HOUR_MS)
+        topic = await client.admin.create_topic("t", partitions=1, config={"retention.ms": HOUR_MS})
+        world.nodes[0].clock.skew_ms = 0
+        part = PartitionProduce(topic="t", records=RecordList(records=[Record(value=b"kept")] * count))
+        leader = PartitionLeader(client._open(), "t", topic.topic_id, 0, timeout_ms=5_000)
+        await leader.ask(lambda stubs, _: stubs.data.Produce(ProduceRequest(partitions=[part]), timeout=5))
+        await world.sleep_ms(GRACE_MS + 5_000)
+        assert len(await backups.values_of(client, "t")) == count
+
+    backups.play(script, settings=SETTINGS)
 
 
 def test_what_a_broker_writes_before_it_accepts_a_correction_counts_from_the_later_clock():

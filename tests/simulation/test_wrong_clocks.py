@@ -64,13 +64,17 @@ def test_a_suspension_of_the_only_machine_is_no_jump():
     play(script, brokers=1)
 
 
-def test_a_segment_without_timestamps_ages_by_the_cluster_time():
+@pytest.mark.parametrize("crashes", [False, True])
+@pytest.mark.parametrize("timestamp_ms", [5, EPOCH_MS + HOUR_MS // 2])
+def test_a_segment_without_plausible_timestamps_ages_by_the_cluster_time(timestamp_ms, crashes):
     async def script(stage):
         await stage.create_topic("orders", [0], retention_ms=HOUR_MS)
         stage.machine(0).clock.skew_ms = -12 * HOUR_MS
         writer = await stage.writer()
-        await stage.acked([writer.send("orders", timestamp_ms=5)])
-        await stage.sleep(500)
+        await stage.acked([writer.send("orders", timestamp_ms=timestamp_ms)])
+        if crashes:
+            await restart_all(stage, stage.others(), {0: 0})
+        await stage.sleep(5_000)
         assert stage.replica(0, "orders").log.log_start_offset == 0
 
     play(script, settings={"broker.retention_check_interval_ms": 100})
@@ -117,6 +121,23 @@ def test_two_starting_brokers_judge_by_the_earlier_clock_and_stamp_by_the_later(
         assert all(abs(error(stage, node)) < 10 for error in (error_ms, stamp_error_ms) for node in stage.others())
 
     play(script)
+
+
+def test_a_follower_with_a_slow_clock_keeps_records_without_timestamps_when_it_leads():
+    async def script(stage):
+        await restart_all(stage, [0, 1], {0: -12 * HOUR_MS})
+        await stage.sleep(3_000)
+        await stage.create_topic("orders", [1, 0], retention_ms=HOUR_MS)
+        assert stage.replica(1, "orders").leadership
+        await stage.acked([(await stage.writer()).send("orders", timestamp_ms=5)])
+        await stage.running(2)
+        await stage.sleep(2_500)
+        stage.crash(1)
+        await stage.sleep(5_000)
+        assert stage.replica(0, "orders").leadership
+        assert stage.replica(0, "orders").log.log_start_offset == 0
+
+    play(script, settings={"broker.retention_check_interval_ms": 100})
 
 
 def test_the_only_broker_keeps_what_expired_during_its_absence_until_the_grace_period_ends():

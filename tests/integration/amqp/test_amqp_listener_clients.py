@@ -9,6 +9,8 @@ import aio_pika
 import pika
 import pytest
 
+from logcluster import sync
+from logcluster.model.header_names import EXPIRES_AT_HEADER
 from logcluster.testing import InProcessCluster
 
 pytestmark = [pytest.mark.small, pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")]
@@ -86,6 +88,22 @@ def test_an_expiration_counts_from_the_commit(urls: list[str], monkeypatch) -> N
             channel.basic_qos()
         channel.tx_commit()
         assert channel.basic_get("tx-slow")[2] == b"kept"
+
+
+@pytest.mark.parametrize("is_transactional", [False, True])
+def test_an_expiration_counts_from_the_latest_clock(urls, monkeypatch, is_transactional):
+    name = f"latest-clock-{is_transactional}"
+    monkeypatch.setattr("logcluster.api.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() + 3_600_000)
+    with connect(urls[2]) as connection:
+        channel = connection.channel()
+        channel.queue_declare(name)
+        (channel.tx_select if is_transactional else channel.confirm_delivery)()
+        channel.basic_publish("", name, b"kept", pika.BasicProperties(expiration="600000"))
+        if is_transactional:
+            channel.tx_commit()
+    with sync.connect() as client, client.consumer(f"amqp.{name}", start="earliest") as consumer:
+        (record,) = consumer.read(1)
+    assert int(dict(record.headers)[EXPIRES_AT_HEADER]) > record.timestamp_ms + 3_600_000
 
 
 def test_a_mandatory_message_is_returned_before_its_confirm(urls: list[str]) -> None:
