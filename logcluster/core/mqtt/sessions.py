@@ -79,7 +79,7 @@ class Sessions:
         self._reroute = reroute
         self._by_id: dict[int, Session] = {}
         self._checksums: dict[bytes, int | None] = {}
-        """Of the loaded packet IDs, by key. Those that this leader has added cannot be outdated."""
+        """Of the messages that await PUBREL, by the key of their packet ID."""
         self._last_id = 0
         self._deadlines: list[tuple[int, int]] = []
 
@@ -378,7 +378,7 @@ class Sessions:
     ) -> None:
         """Take a QoS 2 message, unless it is a repetition. The waiter is called when it is in the log."""
         key, checksum = records.packet_id_key(session.id, packet_id), crc32(message.value, crc32(message.key + b"\0"))
-        # Other contents mean that the client has released the ID, and that the shard was rolled back to before that.
+        # Other contents mean that the client has restarted without its state, or that the shard was rolled back.
         if packet_id in session.packet_ids and self._checksums.get(key) in (None, checksum):
             probe("mqtt.publish.repeated")
             staged = session.packet_ids[packet_id]
@@ -392,7 +392,7 @@ class Sessions:
                 StagedRecord(message, wall_ms, session.record.client_id, session.id, packet_id)
             )
             session.packet_ids[packet_id] = staged
-            self._checksums.pop(key, None)
+            self._checksums[key] = checksum
             self._journal.put(key, PacketIdRecord(checksum) if stores_checksum else Mark())
             self._journal.end()
         if staged is None:

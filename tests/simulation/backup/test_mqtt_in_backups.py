@@ -250,8 +250,9 @@ def test_a_staged_mqtt_message_is_restored_exactly_once(tmp_path, monkeypatch, i
     play(target, seed=2)
 
 
-def test_another_message_with_an_unreleased_packet_id_is_stored():
-    """A cluster that starts from a cold copy has missed the PUBREL, and cannot know that."""
+@pytest.mark.parametrize("reloads", [False, True])
+def test_another_message_with_an_unreleased_packet_id_is_stored(reloads):
+    """A client that restarts never sends the PUBREL, and a cluster that starts from a cold copy has missed it."""
 
     async def script(cluster, _):
         for payload in (b"old", b"old", b"new", b"new"):
@@ -259,7 +260,8 @@ def test_another_message_with_an_unreleased_packet_id_is_stored():
             assert await device.call(device.session.publish, Publication(b"t", payload, 2), 7) is None
             await device.close()
             await cluster.world.sleep_ms(1_500)
-            cluster.call(0, cluster.component(0).host.on_state, TopicPartition(MQTT_SESSIONS_TOPIC, 0), "active")
+            if reloads:
+                cluster.call(0, cluster.component(0).host.on_state, TopicPartition(MQTT_SESSIONS_TOPIC, 0), "active")
         assert [record.value for record in await cluster.logged()] == [b"old", b"new"]
 
     play(script, brokers=1, partitions=1)
