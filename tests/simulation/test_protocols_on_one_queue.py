@@ -176,3 +176,26 @@ def test_a_delayed_record_for_a_deleted_topic_fails_at_once(is_recreated):
                 await producer.send("jobs", b"third", delay_ms=60_000)
 
     scenario(script)()
+
+
+@scenario
+async def test_a_queue_does_not_expire_while_it_is_received_from_by_lease(cluster, client):
+    async def exists():
+        return queue.topic in await client.admin.list_topics()
+
+    queue = await cluster.declare("q", expires=2_000)
+    leases = client.leases(queue.topic, group=queue.topic)
+    for _ in range(5):
+        await leases.receive(1, wait_ms=0)
+        await asyncio.sleep(1)
+        assert await exists(), "it expired between requests"
+    waiting = asyncio.ensure_future(leases.receive(1, wait_ms=10_000, visibility_timeout_ms=60_000))
+    await asyncio.sleep(5)
+    assert await exists(), "it expired during a long poll"
+    await cluster.store(0, queue, [1, 2])
+    (job,) = await waiting
+    await asyncio.sleep(40)
+    assert await exists(), "it expired during a lease"
+    await leases.delete(job.receipt)
+    await asyncio.sleep(3)
+    assert not await exists()

@@ -38,6 +38,7 @@ class LeaseLeader:
 
     async def start(self, request: pb.StartLeasesRequest, timeout_ms: int) -> pb.StartLeasesResponse:
         """Lease records. Cancellation: they stay leased only if the request has an attempt ID."""
+        self._queues.environment.on_lease_request(request.queue.group, 0)
         queue, core = await self._caught_up(request.queue, request.count_max, timeout_ms)
         count = min(request.count_max, max(1, RESPONSE_SIZE_BYTES_MAX // queue.record_size_bytes))
         if queue.is_holding_back:
@@ -69,6 +70,7 @@ class LeaseLeader:
 
     async def await_available(self, request: pb.AwaitAvailableRequest, timeout_ms: int) -> pb.AwaitAvailableResponse:
         """Wait until records can be leased. Cancellation: atomic."""
+        self._queues.environment.on_lease_request(request.queue.group, request.wait_ms)
         queue = self._queues.open(request.queue.group, request.queue)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.changed.until(lambda: queue.is_over or queue.share(1), request.wait_ms)
@@ -77,6 +79,7 @@ class LeaseLeader:
 
     async def settle(self, request: pb.SettleLeasesRequest, timeout_ms: int) -> pb.SettleLeasesResponse:
         """Delete records, or change their leases. Cancellation: it may be done."""
+        self._queues.environment.on_lease_request(request.queue.group, 0)
         queue = self._queues.open(request.queue.group, request.queue)
         core = await queue.require_core(timeout_ms=timeout_ms)
         leases, now_ms, wall_ms = core.leases, self._clock.monotonic_ms(), self._clock.now_ms()

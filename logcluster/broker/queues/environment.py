@@ -55,6 +55,7 @@ class Environment:
         router: takes the records whose action is `route`.
         on_open: called with each queue that begins to load.
         on_worker_left: called with the group of a client's session that has ended, and whether the client was lost.
+        on_lease_request: called with the group of a receiver without a session, and how long its request may wait.
     """
 
     states: QueueStates
@@ -70,5 +71,6 @@ class Environment:
     router: Router | None = None
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
     on_worker_left: Callable[[str, bool], None] = lambda *_: None
+    on_lease_request: Callable[[str, int], None] = lambda *_: None
     memory: WindowMemory = field(default_factory=WindowMemory)
     counts: CountBook = field(default_factory=CountBook)

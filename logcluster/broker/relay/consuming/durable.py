@@ -49,6 +49,7 @@ class DurableConsuming:
         self._environment.loader.subscribe(self)
         self._environment.catalog.watch(self)
         self._environment.queues.environment.on_worker_left = self.leader.lifetimes.on_worker_left
+        self._environment.queues.environment.on_lease_request = self.leader.lifetimes.on_lease_request
 
     async def close(self) -> None:
         """End all consumers and requests."""

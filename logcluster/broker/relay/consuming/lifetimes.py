@@ -121,6 +121,11 @@ class Lifetimes:
             if is_lost:
                 self.doubt(topic_id)
 
+    def on_lease_request(self, group: str, wait_ms: int) -> None:
+        """A receiver without a session uses a queue, as a get does."""
+        if self._lifetimes and (topic_id := self._environment.loader.image.topic_ids.get(group)) is not None:
+            self.use(topic_id, wait_ms)
+
     def doubt(self, topic_id: TopicId) -> None:
         """A failure may have cut off clients of a queue: keep it for the grace period."""
         if (lifetime := self._lifetimes.get(topic_id)) is not None:
@@ -145,11 +150,12 @@ class Lifetimes:
             self.check_in(topic_id, remaining_ms)
         return remaining_ms > 0
 
-    def use(self, topic_id: TopicId) -> None:
-        """Restart a queue's `expires_ms`."""
+    def use(self, topic_id: TopicId, duration_ms: int = 0) -> None:
+        """Restart a queue's `expires_ms` at the end of a use that lasts so long."""
         lifetime = self._lifetimes.get(topic_id)
         if lifetime is not None and lifetime.queue.options.expires_ms is not None:
-            lifetime.used_ms, lifetime.newest_ms = self._environment.clock.monotonic_ms(), None
+            lifetime.used_ms = max(lifetime.used_ms, self._environment.clock.monotonic_ms() + duration_ms)
+            lifetime.newest_ms = None
             self.check_in(topic_id, lifetime.queue.options.expires_ms)
 
     def has_expired(self, topic_id: TopicId) -> bool:

@@ -74,14 +74,14 @@ class Removal:
         if is_orderly and lifetimes.is_in_doubt(topic_id) and await self.knows_all():
             lifetimes.end_doubt(topic_id)
         lifetimes.use(topic_id)
-        if self._queue.is_auto_delete and self._users.consumer_count():
+        if self._queue.is_auto_delete and self._is_in_use():
             lifetimes.check_in(topic_id, WORKER_CHECK_MS)
         elif self._queue.is_auto_delete:
             await self._delete("auto-delete", letters_wait_ms=LETTERS_WAIT_MS)
 
     async def check_lifetime(self) -> None:
         """Delete the queue if its time is over."""
-        if self._users.consumer_count():
+        if self._is_in_use():
             self._lifetimes.use(self._topic_id)
             if self._queue.is_auto_delete and not self._users.has_consumers:
                 self._lifetimes.check_in(self._topic_id, WORKER_CHECK_MS)
@@ -92,6 +92,12 @@ class Removal:
                 await self._delete("expired")
         elif self._queue.is_auto_delete and await self._had_consumer():
             await self._delete("auto-delete")
+
+    def _is_in_use(self) -> bool:
+        """Whether the queue has a consumer, a worker or a running lease."""
+        loaded = self._environment.queues.loaded(self._partition.topic, self._leadership)
+        lease_count = 0 if loaded is None or loaded.core is None else loaded.core.leases.count
+        return bool(self._users.consumer_count() or lease_count)
 
     async def knows_all(self) -> bool:
         """Whether no broker has a consumer that is not counted."""
@@ -149,7 +155,7 @@ class Removal:
         name = f"queue '{self._queue.name}' in vhost '{self._queue.virtual_host}'"
         if if_empty and not await self._is_empty():
             raise PreconditionFailed(f"{name} not empty", hint="")
-        if if_unused and self._users.consumer_count():
+        if if_unused and self._is_in_use():
             raise PreconditionFailed(f"{name} in use", hint="")
         await delete_as_leader(self._queue, self._leadership, self._environment)
         raise QueueNotFound
@@ -158,11 +164,7 @@ class Removal:
         """Delete the queue, which looks unused, unless that must wait. Every automatic deletion comes through here."""
         if self._lifetimes.is_in_doubt(self._topic_id):
             return
-        if (
-            await self.count_letters(letters_wait_ms)
-            or self._users.is_consumer_arriving
-            or self._users.consumer_count()
-        ):
+        if await self.count_letters(letters_wait_ms) or self._users.is_consumer_arriving or self._is_in_use():
             self._lifetimes.check_in(self._topic_id, RETRY_MS)
             return
         try:
