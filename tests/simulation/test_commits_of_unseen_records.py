@@ -261,6 +261,47 @@ def test_a_partition_that_moves_before_its_first_commit_keeps_its_start():
     play(script, partitions=2)
 
 
+@pytest.mark.parametrize("offsets", [None, {("t", 0): 7}])
+@pytest.mark.parametrize("is_transactional", [False, True])
+def test_a_commit_keeps_the_start_of_a_partition_without_new_records(is_transactional, offsets):
+    async def script(client):
+        def latest():
+            return client.consumer("t", group="g", start="latest", auto_commit_interval_ms=None)
+
+        async with client.producer() as plain, client.producer(transactional_id="x") as producer:
+            async with latest() as consumer:
+                await consumer.read(1, timeout_ms=5_000)
+                await plain.send("t", b"read", partition=0)
+                await consumer.read(1)
+                if is_transactional:
+                    async with producer.transaction() as transaction:
+                        await transaction.commit_offsets(consumer, offsets)
+                else:
+                    await consumer.commit(offsets)
+            await plain.send("t", b"unread", partition=1)
+        async with latest() as consumer:
+            assert [record.value for record in await consumer.read(2, timeout_ms=10_000)] == [b"unread"]
+
+    play(script, partitions=2)
+
+
+@pytest.mark.parametrize("is_transactional", [False, True])
+def test_separate_commits_do_not_return_each_other_to_the_start(is_transactional):
+    async def script(client):
+        async with client.consumer("t", group="g", start="latest", auto_commit_interval_ms=None) as consumer:
+            await consumer.read(1, timeout_ms=5_000)
+            if is_transactional:
+                async with client.producer(transactional_id="x") as producer, producer.transaction() as transaction:
+                    for index in range(2):
+                        await transaction.commit_offsets(consumer, {("t", index): 2})
+            else:
+                await asyncio.gather(*(consumer.commit({("t", index): 2}) for index in range(2)))
+        await asyncio.sleep(1)
+        assert await committed_count(client) == 4
+
+    play(script, partitions=2)
+
+
 def test_a_record_that_a_handler_seeks_back_to_is_handled_again():
     async def script(client):
         handled = []

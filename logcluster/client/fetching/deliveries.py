@@ -350,6 +350,10 @@ class Deliveries:
         """The application says itself that everything below `offset` is processed."""
         self._confirmed[state] = offset, state.moves
 
+    def is_confirmed(self, state: PartitionState) -> bool:
+        """Whether the application has asked to commit an offset of this partition."""
+        return state in self._confirmed
+
     # What is committed.
 
     def committed(self, state: PartitionState) -> int | None:

@@ -379,6 +379,8 @@ class Assignment(PartitionSource):
         Raises:
             LogClusterError: the first refusal, while the other partitions are committed; or the outcome is unknown.
         """
+        if offsets and self._options.auto_commit_interval_ms is None:
+            offsets = {**self.missing_starts(), **offsets}
         wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
         for state, offset in wanted.values():
             self._deliveries.confirm(state, offset)
@@ -390,6 +392,15 @@ class Assignment(PartitionSource):
             # The default hints are steps of the protocol, which this client takes by itself.
             hint = "keep reading: the consumer rejoins automatically, and uncommitted records are delivered again"
             raise type(error)(error.message, hint=hint, **error.facts) from None
+
+    def missing_starts(self) -> dict[PartitionState, int]:
+        """The offsets that a commit must add, or else the next member would skip to the end of these partitions."""
+        if normalize_point(self._options.start) != "latest":
+            return {}
+        deliveries = self._deliveries
+        # A commit of a confirmed offset may be under way, and must not be undone.
+        states = [state for state in self.partitions.values() if not deliveries.is_confirmed(state)]
+        return {state: start for state in states if (start := deliveries.start_to_commit(state)) is not None}
 
     async def commit_with(
         self, transaction: TransactionIdentity, offsets: Mapping[PartitionState, int], *, metadata: str
