@@ -90,3 +90,19 @@ def test_a_delivery_time_in_the_past_does_not_shorten_the_time_to_live():
             assert [job.value for job in await queue.read(1, timeout_ms=3_000)] == [b"kept"]
 
     backups.play(script)
+
+
+def test_the_retention_of_prepared_records_counts_from_their_commit():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1, config={"retention.ms": 15_000, "segment.ms": 15_000})
+        async with client.producer(transactional_id="x") as producer, producer.transaction(prepare=True) as txn:
+            txn.send_nowait("t", b"late")
+            token = await txn.prepare("shop")
+        await world.sleep_ms(20_000)
+        await client.resume(token).commit()
+        await world.sleep_ms(10_000)
+        assert await backups.start_of(client, "t") == 0
+        await world.sleep_ms(10_000)
+        assert await backups.start_of(client, "t") > 0
+
+    backups.play(script, settings=backups.EAGER)
