@@ -42,6 +42,7 @@ class Deliveries:
         since_ms: when the application received its current records; None while it waits. Other threads read it.
         singly: the records that are processed individually.
         is_transactional: offsets are committed only through transactions.
+        has_committed_records: a commit has passed a record that this consumer delivered.
         is_outdated: the application's current records will be delivered again, or belong to another member.
         lost: lost partitions whose records might be part of the next transactional commit.
         lost_count: how often a partition was lost that had sequentially delivered, unprocessed records.
@@ -76,6 +77,7 @@ class Deliveries:
         self._last_offsets: dict[PartitionState, int] = {}
         """Of the last record that was delivered of each partition."""
         self.is_transactional = False
+        self.has_committed_records = False
         self.is_outdated = False
         self.lost: set[TopicPartition] = set()
         self.lost_count = 0
@@ -362,6 +364,7 @@ class Deliveries:
 
     def note_committed(self, state: PartitionState, offset: int) -> None:
         """The group goes on from `offset` if this consumer does not."""
+        self.has_committed_records |= self._has_uncommitted(state) and offset > self._returns[state]
         self._committed[state] = self._returns[state] = offset
 
     def start_to_commit(self, state: PartitionState) -> int | None:

@@ -7,6 +7,7 @@ transaction. A commit that could put a record into two transactions, or into non
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
 
 from logcluster.client.fetching.deliveries import Deliveries
@@ -15,6 +16,8 @@ from logcluster.client.group.assignment import Assignment
 from logcluster.client.records import PartitionKey
 from logcluster.model.errors import InvalidTransactionState, PartitionNotAssigned
 from logcluster.model.transactions import Outcome, TransactionIdentity
+
+logger = logging.getLogger("logcluster.client")
 
 
 class TransactionalOffsets:
@@ -54,6 +57,11 @@ class TransactionalOffsets:
             InvalidRequest: it is not open, or in `process`.
         """
         self._check()
+        if self._deliveries.has_committed_records and not self._deliveries.is_transactional:
+            logger.warning(
+                "the consumer has committed records before its first transaction, so an abort does not deliver those "
+                "again; to collect records over several reads, open it with `auto_commit_interval_ms=None`"
+            )
         self._deliveries.begin_transaction()
 
     def not_begun(self) -> None:
