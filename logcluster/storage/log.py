@@ -322,14 +322,11 @@ class PartitionLog:
                 active = self.files.add_segment(self.log_end_offset)
             elif active.size_bytes and must_roll(active, self._config, len(data), expected, headers, now_ms):
                 active = self._roll(active)
-            if now_ms is not None:
-                active.appended_ms = now_ms
-                active.began_ms = active.began_ms if active.size_bytes else now_ms
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
             active.append(data, headers, self._config, self.space)
-            if now_ms is not None and not now_ms // 2 <= active.max_timestamp_ms <= now_ms:
-                active.store_last_write()
+            if now_ms is not None:
+                active.note_write(now_ms, len(data))
             failpoint("storage.log.append.after_write")
         except OSError as error:
             raise self._append_failed(error) from error

@@ -312,11 +312,15 @@ class Segment:
         """When the last batch was written, by the machine's clock unless that was behind; asks the disk."""
         return max(self._filesystem.modified_ms(self.path), self.appended_ms)
 
-    def store_last_write(self) -> None:
-        """Set the file's time to `appended_ms` if the segment ages by it, because the machine's clock may be behind."""
-        if not is_plausible(self.max_timestamp_ms, self.appended_ms + _RESTART_MS_MIN):
+    def note_write(self, now_ms: int, size_bytes: int) -> None:
+        """Record the time of the append of the last `size_bytes`."""
+        self.appended_ms = now_ms
+        if self.size_bytes == size_bytes:
+            self.began_ms = now_ms
+        if not is_plausible(self.max_timestamp_ms, now_ms + _RESTART_MS_MIN):
+            # After a crash, the segment ages by the time of its file, and the machine's clock may be behind.
             with suppress(OSError):  # the batch is written, so the append must not fail
-                self._filesystem.set_modified_ms(self.path, self.appended_ms)
+                self._filesystem.set_modified_ms(self.path, now_ms)
 
     @contextmanager
     def keeping_last_write(self) -> Iterator[None]:
