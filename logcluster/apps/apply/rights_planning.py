@@ -15,7 +15,17 @@ from logcluster.core.rights.authorizer import Authorizer, Question
 from logcluster.core.rights.quotas import quota_key
 from logcluster.model.caller import NODE_USER
 from logcluster.model.principals import acl_principal_key, principal_key
-from logcluster.model.rights import CLUSTER_NAME, USER, Acl, AclOperation, Permission, QuotaKey, ResourceType, User
+from logcluster.model.rights import (
+    CLUSTER_NAME,
+    ROLE,
+    USER,
+    Acl,
+    AclOperation,
+    Permission,
+    QuotaKey,
+    ResourceType,
+    User,
+)
 
 HIDDEN: Final = "(hidden)"
 """Stands for a password in a change."""
@@ -32,6 +42,7 @@ def plan_rights(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
     if Kind.USERS in kinds:
         users = _UserPlanner(plan, spec, state, users, prune=prune).run()
     _warn_of_misspelled_users(plan, spec, users)
+    _warn_of_temporary_denials(plan, before.users, users)
     _check_caller(plan, spec, state, RightsImage(users=users, acls=dict.fromkeys(acls)))
 
 
@@ -43,6 +54,25 @@ def _warn_of_misspelled_users(plan: Plan, spec: Spec, users: Mapping[str, User])
         name = principal.removeprefix(USER)
         if principal.startswith(USER) and name not in users and (close := get_close_matches(name, users, 1, 0.8)):
             plan.warnings.append(f"the ACL on line {line} names the unknown user {name!r}; did you mean {close[0]!r}?")
+
+
+def _warn_of_temporary_denials(plan: Plan, before: Mapping[str, User], after: Mapping[str, User]) -> None:
+    """Deny ACLs come first, so that no step grants too much. Only MQTT discards what a user may not read meanwhile."""
+    left = {
+        ROLE + role
+        for name in before.keys() & after.keys()
+        for role in before[name].roles
+        if role not in after[name].roles
+    }
+    for change in plan.changes:
+        acl = change.subject
+        if change.step is not Step.CREATE_DENY_ACL or not isinstance(acl, Acl) or acl.principal not in left:
+            continue
+        if acl.resource_type is ResourceType.MQTT_TOPIC and acl.operation is not AclOperation.WRITE:
+            plan.warnings.append(
+                f"the ACL on line {change.line} takes effect before users leave {acl.principal}, so their MQTT "
+                "subscribers miss messages in between; change the roles in an earlier run"
+            )
 
 
 def _plan_quotas(plan: Plan, spec: Spec, state: State, rights: RightsImage, *, prune: bool) -> None:

@@ -294,3 +294,11 @@ def test_a_declaration_without_the_intended_effect_gets_a_warning(text: str, war
     found = plan(text, State(NODE, topics=topics("t"), users=users("shop"))).warnings
 
     assert [warning in one for one in found] == ([True] if warning else [])
+
+
+@pytest.mark.parametrize(("role", "operation", "count"), [("new", "read", 1), ("old", "read", 0), ("new", "write", 0)])
+def test_a_plan_warns_if_a_denial_reaches_mqtt_users_who_are_leaving_the_role(role, operation, count):
+    acl = {"principal": "Role:old", "operation": operation, "mqtt_topic": "d/#", "deny": True}
+    text = json.dumps({"users": {"device": {"roles": [role]}}, "acls": [acl]})
+    found = plan(text, State(NODE, users=users("device", roles=("old",))))
+    assert str(found.warnings).count("miss messages") == count
