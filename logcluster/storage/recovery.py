@@ -166,7 +166,7 @@ class LogRecovery:
         try:
             content = read_checked(self._filesystem, self._directory, PARTITION_METADATA_FILE)
         except CorruptLog:
-            return  # the directory's name says the same
+            return  # the directory's name identifies the partition, and the segments show its transactions
         if content is None:
             return
         stored = PartitionMetadata.from_content(content)
@@ -237,13 +237,17 @@ class LogRecovery:
             self._log.segments.append(segment)
 
     def _load(self, base_offset: int) -> Segment | None:
-        return Segment.load(
+        segment = Segment.load(
             self._filesystem,
             self._directory,
             base_offset,
             has_gaps=self._log.metadata.has_gaps,
             transactions_from=self._transactions_from,
         )
+        # Without the partition's metadata file, only the index shows that a segment may hold aborted records.
+        if segment is not None and segment.has_transactions and segment.next_offset <= self._transactions_from:
+            self._note_transaction(base_offset)
+        return segment
 
     @property
     def _transactions_from(self) -> int:

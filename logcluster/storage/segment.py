@@ -116,8 +116,8 @@ class Segment:
         if decoded is None:
             return None
         index, summary = decoded
-        segment.has_transactions = summary.next_offset > transactions_from
-        if segment.has_transactions and not index.knows_transactions:
+        segment.has_transactions = index.knows_transactions
+        if summary.next_offset > transactions_from and not index.knows_transactions:
             probe("storage.index.without_transactions")
             return None
         file = filesystem.open(segment.path)

@@ -107,6 +107,22 @@ def test_an_index_that_says_nothing_is_made_again(storage: Any, damage: str) -> 
     assert found(storage) == aborted
 
 
+@pytest.mark.parametrize("is_missing", [False, True])
+def test_aborted_transactions_survive_the_loss_of_the_partition_file(storage, is_missing):
+    aborted = fill(storage)
+    storage.log.flush()
+    storage.manager.close(clean=True, broker_epoch=1)
+    path = f"{storage.directory}/{PARTITION_METADATA_FILE}"
+    if is_missing:
+        storage.disk.remove(path)
+    else:
+        storage.disk.flip_bit(path, 8 * 40)
+    storage.open()
+    assert found(storage) == aborted
+    storage.manager.close(clean=True, broker_epoch=1)
+    assert read_checked(storage.disk, storage.directory, PARTITION_METADATA_FILE)["transactions_from"] <= aborted[0][1]
+
+
 def test_an_index_is_made_again_once(storage: Any) -> None:
     """Also that of a segment without transactions, in a log that has some."""
     transaction(storage, ControlType.ABORT, producer_id=1)
