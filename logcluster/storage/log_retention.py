@@ -7,16 +7,13 @@ other clocks, however. If they are implausible, the time at which the broker wro
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from logcluster.core.compaction.plan import SegmentFacts
 from logcluster.model.limits import RELATIVE_OFFSET_MAX
-from logcluster.record.header import CONTROL_FLAG, BatchHeader
 from logcluster.record.timestamps import is_plausible
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.segment import Segment
-
-LATE_MARKER_MS: Final = 10_000
 
 Release = Callable[[int], int]
 """Told below which offset records are to go by their age or the log's size; says below which they may go now."""
@@ -31,29 +28,15 @@ class DeletedSegment(NamedTuple):
 
 
 def must_roll(
-    active: Segment,
-    config: LogConfig,
-    size_bytes: int,
-    next_offset: int,
-    headers: Sequence[BatchHeader],
-    now_ms: int | None,
+    active: Segment, config: LogConfig, size_bytes: int, next_offset: int, timestamp_ms: int, now_ms: int | None
 ) -> bool:
-    """Whether batches of `size_bytes` up to `next_offset` begin a new segment."""
+    """Whether batches of `size_bytes` up to `next_offset`, the last one of `timestamp_ms`, begin a new segment."""
     return (
         active.size_bytes + size_bytes > config.segment_bytes
         or active.batch_count >= config.segment_batches_max
         or next_offset - active.base_offset > RELATIVE_OFFSET_MAX
-        or (
-            spans_too_much_time(active, headers[-1].max_timestamp_ms, config.segment_ms, now_ms)
-            and not _has_late_marker(active, headers)
-        )
+        or spans_too_much_time(active, timestamp_ms, config.segment_ms, now_ms)
     )
-
-
-def _has_late_marker(active: Segment, headers: Sequence[BatchHeader]) -> bool:
-    """Such a marker joins the segment, so that the records of its transaction age from when they became readable."""
-    late_ms = active.max_timestamp_ms + LATE_MARKER_MS
-    return any(header.attributes & CONTROL_FLAG and header.max_timestamp_ms > late_ms for header in headers)
 
 
 def spans_too_much_time(active: Segment, timestamp_ms: int, segment_ms: int, now_ms: int | None) -> bool:
@@ -124,7 +107,7 @@ def count_deletable(
         if not (
             is_too_much
             or segment.next_offset <= log_start_offset
-            or (retention_ms is not None and newest_ms(segments[count:], now_ms) < now_ms - retention_ms)
+            or (retention_ms is not None and retained_since_ms(segments[count:], now_ms) < now_ms - retention_ms)
         ):
             break
         count += 1
@@ -133,6 +116,18 @@ def count_deletable(
         while count and segments[count - 1].next_offset > released_offset:
             count -= 1
     return count
+
+
+def retained_since_ms(segments: Sequence[Segment], now_ms: int) -> int:
+    """The time from which the retention of the first segment counts.
+
+    A prepared transaction is written with old timestamps, and its marker may be in the next segment. That segment's
+    time is the limit, so that a copied log does not become new.
+    """
+    own_ms = newest_ms(segments, now_ms)
+    if len(segments) == 1 or not segments[0].has_transactions or not segments[1].size_bytes:
+        return own_ms
+    return max(own_ms, min(segments[0].last_write_ms, newest_ms(segments[1:], now_ms)))
 
 
 def newest_ms(segments: Sequence[Segment], now_ms: int) -> int:

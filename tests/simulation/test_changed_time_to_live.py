@@ -6,6 +6,7 @@ import pytest
 from support.sim import backups
 
 from logcluster.broker.queues.log_reader import LogReader
+from logcluster.client.transactions.instance import Instance
 
 
 @pytest.mark.parametrize("reading_s", [0, 10])
@@ -92,8 +93,16 @@ def test_a_delivery_time_in_the_past_does_not_shorten_the_time_to_live():
     backups.play(script)
 
 
-def test_the_retention_of_prepared_records_counts_from_their_commit():
+@pytest.mark.parametrize("between", [[], [b"plain"]])
+def test_the_retention_of_prepared_records_counts_from_their_commit(monkeypatch, between):
+    commit = Instance.commit
+
     async def script(world, client):
+        async def send_and_commit(*args, **kwargs):
+            await backups.send(client, "t", between)
+            return await commit(*args, **kwargs)
+
+        monkeypatch.setattr(Instance, "commit", send_and_commit)
         await client.admin.create_topic("t", partitions=1, config={"retention.ms": 15_000, "segment.ms": 15_000})
         async with client.producer(transactional_id="x") as producer, producer.transaction(prepare=True) as txn:
             txn.send_nowait("t", b"late")

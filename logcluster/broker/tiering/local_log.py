@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.sizes import bytes_from
-from logcluster.storage.log_retention import count_deletable, newest_ms
+from logcluster.storage.log_retention import count_deletable, retained_since_ms
 from logcluster.storage.segment_set import segment_for
 
 
@@ -42,7 +42,7 @@ def next_upload(replica: Replica, offset: int, *, now_ms: int, may_take_active: 
     segment = rest[0]
     if segment.next_offset > replica.last_stable_offset or not segment.size_bytes:
         return None
-    age_timestamp_ms, retention_ms = newest_ms(rest, now_ms), replica.config.local_retention_ms
+    age_timestamp_ms, retention_ms = retained_since_ms(rest, now_ms), replica.config.local_retention_ms
     is_expired = retention_ms is not None and age_timestamp_ms < now_ms - retention_ms
     if len(rest) == 1 and not (may_take_active and is_expired):
         return None
