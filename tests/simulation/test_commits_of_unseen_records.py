@@ -261,9 +261,11 @@ def test_a_partition_that_moves_before_its_first_commit_keeps_its_start():
     play(script, partitions=2)
 
 
-@pytest.mark.parametrize("offsets", [None, {("t", 0): 7}])
+@pytest.mark.parametrize("offsets", [None, {}, {("t", 0): 7}])
 @pytest.mark.parametrize("is_transactional", [False, True])
 def test_a_commit_keeps_the_start_of_a_partition_without_new_records(is_transactional, offsets):
+    expected = {b"read", b"unread"} if offsets == {} else {b"unread"}
+
     async def script(client):
         def latest():
             return client.consumer("t", group="g", start="latest", auto_commit_interval_ms=None)
@@ -280,7 +282,7 @@ def test_a_commit_keeps_the_start_of_a_partition_without_new_records(is_transact
                     await consumer.commit(offsets)
             await plain.send("t", b"unread", partition=1)
         async with latest() as consumer:
-            assert [record.value for record in await consumer.read(2, timeout_ms=10_000)] == [b"unread"]
+            assert {record.value for record in await consumer.read(2, timeout_ms=10_000)} == expected
 
     play(script, partitions=2)
 

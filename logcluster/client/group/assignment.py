@@ -379,7 +379,7 @@ class Assignment(PartitionSource):
         Raises:
             LogClusterError: the first refusal, while the other partitions are committed; or the outcome is unknown.
         """
-        if offsets and self._options.auto_commit_interval_ms is None:
+        if self._options.auto_commit_interval_ms is None:
             offsets = {**self.missing_starts(), **offsets}
         wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
         for state, offset in wanted.values():
