@@ -2,6 +2,7 @@
 
 import asyncio
 from functools import partial
+from unittest import mock
 
 import pytest
 from support.sim.firewall import reject_peers
@@ -248,3 +249,33 @@ async def test_a_short_session_outlives_a_firewall_that_rejects_its_broker(clust
     await cluster.world.sleep_ms(10_000)
     assert cluster.session("device") is not None
     assert await (await cluster.connect("device", (victim + 1) % 3)).wait_for(1) == [b"queued"]
+
+
+def stalled_forwarding():
+    """Wills and QoS 2 messages wait, as they do while the disks are full."""
+    return mock.patch.object(LineForwarder, "_forward", lambda self, _: self._environment.clock.sleep_ms(100))
+
+
+@scenario(brokers=1, partitions=1)
+async def test_a_short_session_outlives_a_connect_that_the_broker_could_not_serve(cluster):
+    device = await cluster.connect("device", expiry_s=5, will=WILL)
+    await device.subscribe("t")
+    with stalled_forwarding():
+        await device.close(publishes_will=True)
+        assert not await (await cluster.connect("publisher")).publish("t", b"queued")
+        with pytest.raises(MqttError, match="in time"):
+            await cluster.connect("device", expiry_s=5)
+        await cluster.world.sleep_ms(10_000)
+    assert cluster.session("device") is not None
+    assert await (await cluster.connect("device")).wait_for(1) == [b"queued"]
+
+
+@scenario(brokers=1, partitions=1)
+async def test_a_qos_2_message_does_not_age_while_it_waits_for_its_topic(cluster):
+    device = await cluster.connect("device")
+    with stalled_forwarding():
+        outcome = device.call(device.session.publish, Publication(b"t", b"late", 2), 1)
+        await cluster.world.sleep_ms(20_000)
+    resumed_ms = cluster.nodes[0].clock.now_ms()
+    assert await outcome is None
+    assert (await cluster.logged())[0].timestamp_ms >= resumed_ms

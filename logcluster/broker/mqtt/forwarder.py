@@ -6,7 +6,7 @@ from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.mqtt import log_topics
-from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_PAUSE_MS
+from logcluster.broker.mqtt.environment import RETRY_PAUSE_MS
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.mqtt.forwarding import Line
@@ -30,6 +30,8 @@ from logcluster.runtime.event_log import get_logger
 
 log = get_logger("mqtt")
 
+LATE_MS: Final = 10_000
+"""A message that has waited so long for its topic is stamped again, so that the wait does not shorten its retention."""
 BATCH_BYTES: Final = 512 * KIB
 
 
@@ -78,12 +80,15 @@ class LineForwarder:
         if was_sealed:
             probe("mqtt.forward.repeated")
         builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+        now_ms = stamp_ms(self._environment.clock)
         for staged in line.sealed:
-            message = staged.record.message
-            builder.append(staged.record.timestamp_ms, message.key, message.value, message.headers)
+            message, staged_ms = staged.record.message, staged.record.timestamp_ms
+            builder.append(
+                now_ms if now_ms - staged_ms >= LATE_MS else staged_ms, message.key, message.value, message.headers
+            )
         batch = builder.build(producer_id=line.record.producer_id, producer_epoch=0, base_sequence=line.record.sequence)
         await self._environment.forwarder.send(
-            topic, TopicId(target.topic_id), target.partition, batch, timeout_ms=REQUEST_TIMEOUT_MS
+            topic, TopicId(target.topic_id), target.partition, batch, timeout_ms=LATE_MS
         )
         self._reroute_late(line)
         self._sessions.forwarded(line, None)

@@ -83,7 +83,9 @@ class MqttRequests:
                 raise attachment.error
         except BaseException as error:
             if attachment is not None:
-                attachment.close(publishes_will=isinstance(error, asyncio.CancelledError), expiry_s=None)
+                attachment.close(
+                    publishes_will=isinstance(error, asyncio.CancelledError), expiry_s=None, is_outage=True
+                )
                 if isinstance(error, MqttError) and error.reason == Reason.NOT_AUTHORIZED:
                     self.access.audit_refusal(caller, "take_mqtt_session", client_id)
             if isinstance(error, TimeoutError):
