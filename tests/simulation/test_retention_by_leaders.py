@@ -1,8 +1,11 @@
-"""A follower frees disk space only when its leader applies retention."""
+"""What a leader's retention deletes when its own disk or a follower's is short of space."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+
+import pytest
+from support.sim import backups
 
 from logcluster.sim.scenarios import SCENARIOS
 from logcluster.sim.scenarios.stage import StageOptions
@@ -25,3 +28,22 @@ def test_a_leader_applies_retention_early_for_a_follower_that_is_short_of_space(
         settings={"data.reserve_bytes": RESERVE_BYTES, "broker.retention_check_interval_ms": 600_000}
     )
     assert replace(SCENARIOS["follower-expires-first"], play=script, options=options).run(ablated=False) == []
+
+
+@pytest.mark.parametrize(("free_reserves", "is_full"), [(1.8, False), (1.1, True)])
+def test_only_a_full_disk_deletes_jobs_without_their_dead_letters(free_reserves, is_full):
+    reserve_bytes = 10 * RESERVE_BYTES
+
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1, config={"retention.ms": 5_000})
+        async with client.queue("t", group="g") as queue:
+            await backups.send(client, "t", [b"done"])
+            await queue.ack(await queue.read(1))
+        await backups.send(client, "t", [b"job"])
+        disk = world.nodes[0].disk
+        disk.capacity_bytes = disk.used_bytes() + int(reserve_bytes * free_reserves)
+        await world.sleep_ms(15_000)
+        assert await backups.start_of(client, "t") == 2
+        assert [one.undecided_count for one in await client.dead_letters.groups()] == ([] if is_full else [1])
+
+    backups.play(script, settings={**backups.EAGER, "data.reserve_bytes": reserve_bytes})

@@ -174,7 +174,7 @@ class _Backup:
             leader = copies.shortened[0]
             raise BackupRefused(
                 f"records of {leader} were deleted before they were copied, although the backup took {CUTS_MAX} cuts",
-                hint="a broker that is short of disk space deletes them in spite of a backup, and so does "
+                hint="a broker that has a full disk deletes them in spite of a backup, and so does "
                 f"`delete_records`; to back up the rest, add `--exclude {leader.topic}`",
             )
         # Where queues come and go all the time, no cut outlasts them.

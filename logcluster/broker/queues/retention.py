@@ -3,7 +3,7 @@
 The leader of a partition expires such records in every group's queue, and waits until they are copied. Followers wait
 for the leader's log start offset, which they receive with the records. After an hour without completion, the records
 are deleted anyway. That hour starts again while a queue owes dead letters, its state is unavailable, or it waits for
-the object store. A disk that is low on space ends every wait. For abandoned queues, see `core.queues.idleness`.
+the object store. A disk that is full ends every wait. For abandoned queues, see `core.queues.idleness`.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ class ReplicaUpkeep:
 
     Attributes:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
-            which it may do so now. It is not consulted while disk space is low.
+            which it may do so now. It is not consulted while the disk is full.
         may_delete: see `ReplicaManager.delete_only_while`.
         read_offset: see `ReplicaManager.keep_unread`.
     """
@@ -329,7 +329,7 @@ class ReplicaUpkeep:
 
     def _must_make_room(self, log: PartitionLog, offset: int) -> bool:
         frees_disk = offset > log.log_start_offset  # unlike records that are only in the object store
-        return frees_disk and self._log_manager.space.room is not DiskSpaceLevel.PLENTY
+        return frees_disk and self._log_manager.space.room >= DiskSpaceLevel.FULL
 
     def _collect_trash(self, now_ms: int) -> None:
         paths = self._log_manager.collect_trash()
