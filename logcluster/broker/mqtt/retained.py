@@ -46,7 +46,9 @@ FILTER_BYTES_MAX: Final = 64 * MIB
 SEARCH_BYTES_MAX: Final = 4 * FILTER_BYTES_MAX
 FOUND_OVERHEAD_BYTES: Final = 200
 
-_Recent = list[tuple[bytes, bytes]]
+_Change = tuple[bytes, bytes]
+"""A topic and its encoded record. An empty record is a deletion."""
+_Recent = list[_Change]
 
 
 class RetainedShard:
@@ -61,8 +63,8 @@ class RetainedShard:
         self.writer = writer
         self.following = Following(access, writer, history_ms=HISTORY_MS)
         self._clock, self._turns = access.environment.clock, access.environment.turns
-        self._recent: dict[bytes, bytes] = {}
-        """The encoded records that the store may lack. An empty one is a deletion."""
+        self._recent: dict[bytes, _Change] = {}
+        """The last change of each topic, if the store may lack it."""
         self._sorted: _Recent | None = None
         self.stored_count = 0
         """The changes that have reached the store."""
@@ -84,26 +86,30 @@ class RetainedShard:
             self.following.tick()
 
     async def _follow(self) -> None:
-        following, journal = self.following, self.writer.journal
+        following = self.following
         while True:
             await self.writer.room()
             if (block := following.next_block()) is None:
                 await following.has_blocks.wait()
                 continue
             for topic, record in dict(retained_in(block, following.cursors.offsets[block.key])).items():
-                value = self._recent[topic] = b"" if record is None else encode_record(record)
-                if record is None:
-                    journal.delete(records.RETAINED + topic)
-                else:
-                    journal.put(records.RETAINED + topic, record)
-                self._sorted = None
-                journal.when_stored(partial(self._on_stored, topic, value))
-                journal.end()
+                self._change(topic, record)
             self._count_invalid(block)
             following.cursors.pass_block(block)
             following.follower.finish(block)
             following.progress.notify()
             await self._turns.begin(len(block.records))
+
+    def _change(self, topic: bytes, record: RetainedRecord | None) -> None:
+        journal = self.writer.journal
+        change = self._recent[topic] = topic, b"" if record is None else encode_record(record)
+        if record is None:
+            journal.delete(records.RETAINED + topic)
+        else:
+            journal.put(records.RETAINED + topic, record)
+        self._sorted = None
+        journal.when_stored(partial(self._on_stored, topic, change))
+        journal.end()
 
     def _count_invalid(self, block: Block) -> None:
         if offsets := self._check.invalid_offsets(block, self.following.cursors.offsets[block.key], MESSAGE_BYTES_MAX):
@@ -111,9 +117,9 @@ class RetainedShard:
             if self._invalid_log.is_due():
                 log.warning("mqtt_record_ignored", partition=f"{block.topic}-{block.key[1]}", offset=offsets[0])
 
-    def _on_stored(self, topic: bytes, value: bytes) -> None:
+    def _on_stored(self, topic: bytes, change: _Change) -> None:
         self.stored_count += 1
-        if self._recent.get(topic) is value:
+        if self._recent.get(topic) is change:  # an equal one may be a later deletion
             del self._recent[topic]
             self._sorted = None
 
@@ -121,7 +127,7 @@ class RetainedShard:
         """Serve `FindRetained`. Cancellation: atomic."""
         if not await self.following.reach(offsets_of(request.ends), CATCH_UP_MS):
             raise CoordinatorLoadInProgress("the retained messages are behind the log")
-        recent = self._sorted = self._sorted or sorted(self._recent.items())
+        recent = self._sorted = self._sorted or sorted(self._recent.values())
         queries = [(query.topic_filter, query.start) for query in request.queries]
         return await self.writer.read(lambda scan: _respond(partial(_merged, scan, recent), queries))
 

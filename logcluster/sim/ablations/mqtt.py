@@ -146,6 +146,6 @@ ABLATIONS: Final = (
         promise="P1",
         source="a client that subscribes through one broker just after another has published through a second",
         expected=frozenset({"mqtt-retained-stale"}),
-        patch=Patch(Edit(RetainedShard.find, "sorted(self._recent.items())", "[]")),
+        patch=Patch(Edit(RetainedShard.find, "sorted(self._recent.values())", "[]")),
     ),
 )
