@@ -10,8 +10,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from logcluster.apps.backup.state.sections import TRANSACTIONS, ReadSection, read_records
 from logcluster.apps.backup.targets import CALLS_MAX, Target
 from logcluster.client.client import Client
+from logcluster.core.coordinators.transactions.records import ContentRecord
 from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
 from logcluster.model.errors import InvalidConfig, LogClusterError
@@ -20,6 +22,8 @@ from logcluster.record.expiry import may_expire
 from logcluster.record.header import iterate_headers, read_header
 from logcluster.record.queue_records import cut_batch
 from logcluster.runtime.window import for_each
+from logcluster.wire.gen.logcluster.v1.transactions_pb2 import PreparedRecords
+from logcluster.wire.transaction_records import TransactionRecordCodec
 
 MARGIN_MS: Final = DAY_MS
 """A queue whose messages all have this much time left is restored unchanged."""
@@ -44,7 +48,7 @@ class RestoredAges:
         """These batches are being restored."""
         if not data:
             return
-        if not self._config.get(QUEUE_GROUP_KEY, target.source.config.get(QUEUE_GROUP_KEY)):
+        if not self._is_queue(target):
             _lower(self._oldest_ms, target.name, read_header(data).max_timestamp_ms)
             return
         for position, header in iterate_headers(data):
@@ -54,6 +58,18 @@ class RestoredAges:
                 with suppress(LogClusterError):  # a batch that cannot be parsed is restored all the same
                     for _, time_ms in cut_batch(batch, header).expiries:
                         _lower(self._first_expiry_ms, target.name, time_ms)
+
+    async def note_prepared(self, targets: Sequence[Target], read_section: ReadSection) -> None:
+        """The records of undecided prepared transactions reach their queues later, with their old timestamps."""
+        queues = {target.name: target for target in targets if self._is_queue(target)}
+        async for record in read_records(read_section, TRANSACTIONS, TransactionRecordCodec()):
+            if isinstance(record, ContentRecord) and record.value:
+                for item in PreparedRecords.FromString(record.value).batches:
+                    if item.topic in queues:
+                        self.note(queues[item.topic], item.batch)
+
+    def _is_queue(self, target: Target) -> bool:
+        return bool(self._config.get(QUEUE_GROUP_KEY, target.source.config.get(QUEUE_GROUP_KEY)))
 
     async def apply(self) -> dict[str, int]:
         """Restart the times to live while the topics are closed. Return the most that each topic's messages gain."""

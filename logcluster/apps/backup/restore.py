@@ -235,6 +235,8 @@ class _Restore:
             counts |= await restore_cloud_queues(self._client._open(), adopting, self._warnings)
             ages = RestoredAges(self._client, config, self._warnings)
             await self._fill(targets, state, ages)
+            if state.is_whole_cluster:
+                await ages.note_prepared(targets.topics, self._read_section)
             gains_ms = await ages.apply()
             for target in targets.topics:
                 target.has_ttl_start = target.name in gains_ms

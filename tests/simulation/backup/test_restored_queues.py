@@ -383,3 +383,25 @@ def test_a_restore_to_an_earlier_time_warns_of_messages_that_have_moved_since():
         assert "delivered or dead-lettered" in str((await restore_backup(client, store, until_ms=until_ms)).warnings)
 
     play(script)
+
+
+def test_a_prepared_job_keeps_its_time_to_live():
+    store = MemoryStore()
+
+    async def source(world, client):
+        await client.admin.create_topic("jobs", partitions=1, config={"queue.group": "g"})
+        async with client.producer(transactional_id="x") as producer, producer.transaction(prepare=True) as txn:
+            txn.send_nowait("jobs", b"job", ttl_ms=10_000)
+            await txn.prepare("shop")
+        await create_backup(client, store)
+
+    async def target(world, client):
+        await world.sleep_ms(20_000)
+        await restore_backup(client, store)
+        (prepared,) = await client.admin.transactions.prepared()
+        await client.resume(prepared.token).commit()
+        async with client.queue("jobs", group="g") as queue:
+            assert [one.value for one in await queue.read(1, timeout_ms=5_000)] == [b"job"]
+
+    play(source)
+    play(target)

@@ -147,6 +147,11 @@ class StateRestore:
             standby_source=standby_source,
         )
 
+    @property
+    def is_whole_cluster(self) -> bool:
+        """Whether the state that belongs to no single topic is restored too."""
+        return self._topics is None
+
     async def check(self) -> None:
         """Raise, before anything is written, what the cluster would refuse at the end."""
         await self._rights.check()
@@ -203,7 +208,7 @@ class StateRestore:
             "offsets": await self._import_offsets(translation),
             "queues": await self._import_queues(translation),
             "schedules": await self._import_schedules(translation) + await self._import_recurring(translation),
-            "prepared_transactions": await self._import_prepared() if self._topics is None else 0,
+            "prepared_transactions": await self._import_prepared() if self.is_whole_cluster else 0,
         }
 
     async def import_mqtt(self, last_topic_id: bytes) -> dict[str, int]:
