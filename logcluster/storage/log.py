@@ -320,9 +320,7 @@ class PartitionLog:
             active = self._segments.active
             if active is None:
                 active = self.files.add_segment(self.log_end_offset)
-            elif active.size_bytes and must_roll(
-                active, self._config, len(data), expected, headers[-1].max_timestamp_ms, now_ms
-            ):
+            elif active.size_bytes and must_roll(active, self._config, len(data), expected, headers[-1], now_ms):
                 active = self._roll(active)
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)

@@ -7,13 +7,16 @@ other clocks, however. If they are implausible, the time at which the broker wro
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from logcluster.core.compaction.plan import SegmentFacts
 from logcluster.model.limits import RELATIVE_OFFSET_MAX
+from logcluster.record.header import CONTROL_FLAG, TRANSACTIONAL_FLAG, BatchHeader
 from logcluster.record.timestamps import is_plausible
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.segment import Segment
+
+LATE_MS: Final = 10_000
 
 Release = Callable[[int], int]
 """Told below which offset records are to go by their age or the log's size; says below which they may go now."""
@@ -28,15 +31,23 @@ class DeletedSegment(NamedTuple):
 
 
 def must_roll(
-    active: Segment, config: LogConfig, size_bytes: int, next_offset: int, timestamp_ms: int, now_ms: int | None
+    active: Segment, config: LogConfig, size_bytes: int, next_offset: int, last: BatchHeader, now_ms: int | None
 ) -> bool:
-    """Whether batches of `size_bytes` up to `next_offset`, the last one of `timestamp_ms`, begin a new segment."""
+    """Whether batches of `size_bytes` up to `next_offset`, ending with `last`, begin a new segment."""
     return (
         active.size_bytes + size_bytes > config.segment_bytes
         or active.batch_count >= config.segment_batches_max
         or next_offset - active.base_offset > RELATIVE_OFFSET_MAX
-        or spans_too_much_time(active, timestamp_ms, config.segment_ms, now_ms)
+        or (
+            spans_too_much_time(active, last.max_timestamp_ms, config.segment_ms, now_ms) and not _is_late(last, now_ms)
+        )
     )
+
+
+def _is_late(header: BatchHeader, now_ms: int | None) -> bool:
+    """Old records of a transaction begin no segment: in `retained_since_ms`, their time would hide a marker's."""
+    is_data = header.attributes & (TRANSACTIONAL_FLAG | CONTROL_FLAG) == TRANSACTIONAL_FLAG
+    return is_data and now_ms is not None and header.max_timestamp_ms < now_ms - LATE_MS
 
 
 def spans_too_much_time(active: Segment, timestamp_ms: int, segment_ms: int, now_ms: int | None) -> bool:

@@ -115,3 +115,21 @@ def test_the_retention_of_prepared_records_counts_from_their_commit(monkeypatch,
         assert await backups.start_of(client, "t") > 0
 
     backups.play(script, settings=backups.EAGER)
+
+
+def test_overlapping_transactions_with_old_records_age_from_their_commits():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1, config={"retention.ms": 15_000, "segment.ms": 15_000})
+        now_ms = world.driver.clock.now_ms()
+        async with (
+            client.producer(transactional_id="a") as one,
+            client.producer(transactional_id="b") as other,
+            one.transaction() as first,
+            other.transaction() as second,
+        ):
+            await first.send("t", b"older", timestamp_ms=now_ms - 40_000)
+            await second.send("t", b"old", timestamp_ms=now_ms - 20_000)
+        await world.sleep_ms(10_000)
+        assert await backups.start_of(client, "t") == 0
+
+    backups.play(script, settings=backups.EAGER)
