@@ -63,7 +63,7 @@ class OpenProducers:
         """
         losses: list[RecordsLost] = []
         try:
-            while self._producers and not isinstance(error, GeneratorExit):
+            while self._producers and not self._origin.is_destroyed_by(error):
                 producer = next(iter(self._producers))
                 try:
                     await producer.__aexit__(None if error is None else type(error), error, None)

@@ -6,6 +6,8 @@ The check runs before requests and waits, not for each record, so that a mistake
 from __future__ import annotations
 
 import asyncio
+import inspect
+import traceback
 from typing import Final
 
 from logcluster.client.misuse import misuse
@@ -38,6 +40,17 @@ class Origin:
     def on_forked(self) -> None:
         self.loop = _NOWHERE
         self.is_inherited = True
+
+    def is_destroyed_by(self, error: BaseException | None) -> bool:
+        """Whether a block ends because its coroutine is being destroyed, so that it can await nothing.
+
+        Closing a generator raises the same exception, but its blocks can clean up as usual.
+        """
+        if not isinstance(error, GeneratorExit):
+            return False
+        frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+        is_generator = frames and frames[-1].f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+        return not is_generator or asyncio._get_running_loop() is not self.loop
 
     def check_thread(self) -> None:
         """As `check`, for synchronous methods that schedule work on the event loop.

@@ -1,7 +1,7 @@
 """A group's offset passes no record that its application has not finished with."""
 
 import asyncio
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
 
 import pytest
 from support.sim import backups
@@ -458,5 +458,22 @@ def test_a_new_producer_after_an_unknown_outcome_skips_and_repeats_nothing(monke
                         await copy(producer, consumer, records)
         async with client.consumer("out", start="earliest", until="end", isolation="read_committed") as copies:
             assert [record.value async for record in copies] == VALUES
+
+    play(script)
+
+
+@pytest.mark.parametrize("kind", ["consumer", "queue"])
+def test_closing_a_generator_hands_its_records_to_a_successor(kind):
+    async def script(client):
+        async def records():
+            async with getattr(client, kind)("t", group="g") as reader:
+                async for record in reader:
+                    yield record
+
+        async with aclosing(records()) as generator:
+            await anext(generator)
+        await asyncio.sleep(5)
+        async with getattr(client, kind)("t", group="g") as successor:
+            assert [one.value for one in await successor.read(1, timeout_ms=10_000)] == VALUES[:1]
 
     play(script)

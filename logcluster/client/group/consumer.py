@@ -165,8 +165,8 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
     ) -> None:
         if self._context.origin.is_inherited:
             return  # a forked child leaves a block of its parent
-        if error_type is GeneratorExit:
-            return  # the event loop is gone, and nothing can be waited for; the session ends by itself
+        if self._context.origin.is_destroyed_by(error):
+            return  # the session ends by itself
         self._name_current_record(error)
         is_done = error_type is None and (not self._deliveries.has_unprocessed or self._readers.have_finished())
         await self._close(is_patient=error_type is None, is_done=is_done)

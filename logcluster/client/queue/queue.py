@@ -105,7 +105,7 @@ class Queue(Generic[Value_co, Key_co]):
     async def __aexit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._context.origin.is_inherited or error_type is GeneratorExit:
+        if self._context.origin.is_inherited or self._context.origin.is_destroyed_by(error):
             return  # a forked child leaves a block of its parent, or the event loop is gone
         await self._close(is_patient=error_type is None)
 
@@ -506,7 +506,7 @@ class Queue(Generic[Value_co, Key_co]):
         Used by the client itself; not for applications.
         """
         worker = self._worker
-        if worker is None or self._context.origin.is_inherited or isinstance(error, GeneratorExit):
+        if worker is None or self._context.origin.is_inherited or self._context.origin.is_destroyed_by(error):
             return
         if isinstance(error, Exception):
             _settle_automatically(worker, delivery, failure(error))
