@@ -194,7 +194,10 @@ def test_grpc_records_without_timestamps_survive_the_correction_of_the_clock(cou
     backups.play(script, settings=SETTINGS)
 
 
-def test_what_a_broker_writes_before_it_accepts_a_correction_counts_from_the_later_clock():
+def test_what_a_broker_writes_before_it_accepts_a_correction_counts_from_the_later_clock(monkeypatch):
+    # The forwarder would correct the early stamp of a will or QoS 2 message, and so hide it.
+    monkeypatch.setattr("logcluster.broker.mqtt.forwarder.LATE_MS", 24 * HOUR_MS)
+
     async def script(cluster):
         world, node = cluster.world, cluster.nodes[0]
         await restart(world, -12 * HOUR_MS)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from uuid import uuid4
 
 import aio_pika
 import pika
@@ -92,7 +93,7 @@ def test_an_expiration_counts_from_the_commit(urls: list[str], monkeypatch) -> N
 
 @pytest.mark.parametrize("is_transactional", [False, True])
 def test_an_expiration_counts_from_the_latest_clock(urls, monkeypatch, is_transactional):
-    name = f"latest-clock-{is_transactional}"
+    name = f"latest-clock-{uuid4()}"  # ablations repeat this test on one cluster
     monkeypatch.setattr("logcluster.api.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() + 3_600_000)
     with connect(urls[2]) as connection:
         channel = connection.channel()
