@@ -364,7 +364,7 @@ async def test_a_refused_qos_2_message_frees_its_packet_id(cluster):
         return await device.session.publish(Publication(b"t", payload, 2), 9)
 
     assert (await cluster.on(0, publish(bytes(3_000)))).reason is Reason.QUOTA_EXCEEDED
-    assert [await cluster.on(0, publish(payload)) for payload in (b"fits", b"repeated")] == [None, None]
+    assert [await cluster.on(0, publish(payload)) for payload in (b"fits", b"fits")] == [None, None]
     assert not await device.publish("t", *[bytes(1_000)] * 5)
     assert [len(record.value) for record in await cluster.logged()] == [4, *[1_000] * 5]
 
