@@ -54,6 +54,13 @@ class Machine:
             time.sleep(0.05)
         return found
 
+    def wait_for_handlers(self) -> list[int]:
+        """Return the brokers' PIDs once they handle SIGTERM, which is a moment after they log their start."""
+        pids = {event["broker_id"]: event["pid"] for event in self.events("broker_process_started")}
+        while not all(map(handles_sigterm, pids.values())):
+            time.sleep(0.01)
+        return list(pids.values())
+
     def stop(self) -> int:
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait()
@@ -86,6 +93,7 @@ async def test_brokers_come_back_and_all_stop_together(machine: Machine) -> None
         while {broker.broker_id for broker in await client.admin.list_brokers() if broker.is_active} != BROKERS:
             time.sleep(0.05)
         assert len({broker.machine for broker in await client.admin.list_brokers()}) == 1
+    machine.wait_for_handlers()
     assert machine.stop() == 0
     assert len(machine.events("stopped")) == 2, "each has handed over and closed its logs"
 
@@ -114,10 +122,7 @@ def handles_sigterm(pid: int) -> bool:
 @pytest.mark.timeout(240)
 def test_brokers_end_with_who_started_them(machine: Machine) -> None:
     machine.wait("node_started", 2)
-    pids = [event["pid"] for event in machine.events("broker_process_started")]
-    while not all(map(handles_sigterm, pids)):  # a moment after they say that they have started
-        time.sleep(0.01)
-    brokers = [identify(pid) for pid in pids]
+    brokers = [identify(pid) for pid in machine.wait_for_handlers()]
     machine.process.kill()
     machine.process.wait()
     while any(broker is not None and identify(broker.pid) == broker for broker in brokers):

@@ -36,7 +36,7 @@ PAUSE_MS_MAX: Final = 60_000
 LASTING_MS: Final = 60_000
 """A broker that ran for this long counts as stable, and its restart pause is reset."""
 STOPPED_BY: Final = {-signal.SIGTERM, -signal.SIGINT}
-"""Return codes of a broker that was stopped before it handled signals. It had no leadership to hand over."""
+"""Return codes of a broker that was stopped while starting. That is neither a failure nor a recovery from one."""
 
 
 @dataclass(slots=True)
@@ -63,7 +63,7 @@ class BrokerProcess:
     def note_end(self, return_code: int, *, ran_ms: int) -> int:
         """Note how it ended; returns how long to wait before it is started again."""
         self.child, self.has_crashed = None, True
-        self.exit_code = return_code if return_code >= 0 else 128 - return_code
+        self.exit_code = _exit_code(return_code)
         if ran_ms >= LASTING_MS:
             self.has_lasted = True
             self.pause_ms = PAUSE_MS_MIN
@@ -119,14 +119,12 @@ class Supervisor:
 
     async def _supervise(self, one: BrokerProcess) -> None:
         while not self._stopping.is_set():
-            started_ms = self._clock.monotonic_ms()
+            started_ms, last_exit_code = self._clock.monotonic_ms(), one.exit_code or 0
             child = await self._start(one)
             return_code = await child.wait()
             if self._stopping.is_set():
                 one.child = None
-                one.exit_code = (
-                    0 if return_code in STOPPED_BY else return_code if return_code >= 0 else 128 - return_code
-                )
+                one.exit_code = last_exit_code if return_code in STOPPED_BY else _exit_code(return_code)
                 return
             pause_ms = one.note_end(return_code, ran_ms=self._clock.monotonic_ms() - started_ms)
             if all(other.exit_code is not None and not other.has_lasted for other in self._brokers):
@@ -154,6 +152,10 @@ class Supervisor:
             path=one.config.data.dir,
         )
         return child
+
+
+def _exit_code(return_code: int) -> int:
+    return return_code if return_code >= 0 else 128 - return_code
 
 
 def _terminate(child: asyncio.subprocess.Process | None) -> None:

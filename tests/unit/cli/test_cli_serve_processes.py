@@ -82,6 +82,20 @@ def test_one_that_cannot_start_makes_the_exit_code_say_so(tmp_path: Path) -> Non
     assert asyncio.run(main()) == 3
 
 
+@pytest.mark.parametrize(("failures", "exit_code"), [(0, 0), (1, 3)])
+def test_a_stop_during_a_start_keeps_the_exit_code_of_the_last_failure(tmp_path, failures, exit_code):
+    script = f"echo x >> {{mark}}; [ $(wc -l < {{mark}}) -le {failures} ] && exit 3; exec sleep 600"
+
+    async def main():
+        supervisor = Supervisor(brokers(tmp_path, RUNS, script), environment=os.environ)
+        running = asyncio.ensure_future(supervisor.run())
+        await begun(tmp_path, 1, failures + 1)
+        supervisor.stop()
+        return await running
+
+    assert asyncio.run(main()) == exit_code
+
+
 def test_when_none_can_start_it_ends_by_itself(tmp_path: Path) -> None:
     async def main() -> int:
         return await Supervisor(brokers(tmp_path, "exit 3", "exit 4"), environment=os.environ).run()
