@@ -199,3 +199,21 @@ async def test_a_queue_does_not_expire_while_it_is_received_from_by_lease(cluste
     await leases.delete(job.receipt)
     await asyncio.sleep(3)
     assert not await exists()
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_running_lease_prevents_expiry_and_a_deletion_if_unused(is_restarted):
+    async def script(cluster, client):
+        queue = await cluster.declare("q", expires=2_000)
+        await cluster.store(0, queue, [1, 2])
+        await client.leases(queue.topic, group=queue.topic).receive(1, wait_ms=1_000, visibility_timeout_ms=600_000)
+        if is_restarted:
+            cluster.world.nodes[0].crash()
+        await asyncio.sleep(400)
+        assert queue.topic in await client.admin.list_topics()
+        with pytest.raises(PreconditionFailed, match="in use"):
+            await client.admin.routing.delete_queue("q", if_unused=True)
+        await asyncio.sleep(210)
+        assert queue.topic not in await client.admin.list_topics()
+
+    scenario(script)()
