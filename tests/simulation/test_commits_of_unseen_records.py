@@ -2,10 +2,12 @@
 
 import asyncio
 from contextlib import AsyncExitStack, aclosing, suppress
+from unittest import mock
 
 import pytest
 from support.sim import backups
 
+from logcluster.client.group.commits import Commits
 from logcluster.client.transactions.instance import Instance
 from logcluster.model.errors import RequestTimedOut, TransactionAborted
 
@@ -475,5 +477,31 @@ def test_closing_a_generator_hands_its_records_to_a_successor(kind):
         await asyncio.sleep(5)
         async with getattr(client, kind)("t", group="g") as successor:
             assert [one.value for one in await successor.read(1, timeout_ms=10_000)] == VALUES[:1]
+
+    play(script)
+
+
+@pytest.mark.parametrize("interval_ms", [None, 600_000])
+def test_a_repeated_commit_still_adds_the_starts(interval_ms):
+    async def script(client):
+        async with client.consumer("t", group="g", start="latest", auto_commit_interval_ms=interval_ms) as consumer:
+            await consumer.read(1, timeout_ms=5_000)
+            with mock.patch.object(Commits, "commit", side_effect=RequestTimedOut), pytest.raises(RequestTimedOut):
+                await consumer.commit({("t", 0): 2})
+            await consumer.commit({("t", 0): 2})
+            assert await committed_count(client) == 2 + len(VALUES)
+
+    play(script, partitions=2)
+
+
+def test_an_added_start_does_not_undo_an_automatic_commit():
+    async def script(client):
+        async with client.consumer("t", group="g", start="latest", auto_commit_interval_ms=600_000) as consumer:
+            await consumer.read(1, timeout_ms=5_000)
+            await backups.send(client, "t", [b"new"])
+            await consumer.read(1)
+            await consumer.read(1, timeout_ms=100)
+            await asyncio.gather(consumer._assignment.commit_by_itself(), consumer.commit({}))
+            assert await committed_count(client) == len(VALUES) + 1
 
     play(script)

@@ -379,11 +379,11 @@ class Assignment(PartitionSource):
         Raises:
             LogClusterError: the first refusal, while the other partitions are committed; or the outcome is unknown.
         """
-        if self._options.auto_commit_interval_ms is None:
-            offsets = {**self.missing_starts(), **offsets}
+        for state in self.partitions.values():
+            if state in offsets:
+                self._deliveries.confirm(state, offsets[state])
+        offsets = {**self.missing_starts(), **offsets}
         wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
-        for state, offset in wanted.values():
-            self._deliveries.confirm(state, offset)
         try:
             refused = await self._commit(wanted, metadata=metadata)
             if refused:
@@ -398,9 +398,16 @@ class Assignment(PartitionSource):
         if normalize_point(self._options.start) != "latest":
             return {}
         deliveries = self._deliveries
-        # A commit of a confirmed offset may be under way, and must not be undone.
-        states = [state for state in self.partitions.values() if not deliveries.is_confirmed(state)]
-        return {state: start for state in states if (start := deliveries.start_to_commit(state)) is not None}
+        # An automatic commit, or one of a confirmed offset, may be under way, and must not be undone.
+        is_automatic = self._options.auto_commit_interval_ms is not None and not deliveries.is_transactional
+        offset_of = deliveries.commit_limit if is_automatic else deliveries.start_to_commit
+        return {
+            state: offset
+            for state in self.partitions.values()
+            if deliveries.committed(state) is None
+            and not deliveries.is_confirmed(state)
+            and (offset := offset_of(state)) is not None
+        }
 
     async def commit_with(
         self, transaction: TransactionIdentity, offsets: Mapping[PartitionState, int], *, metadata: str
