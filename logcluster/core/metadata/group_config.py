@@ -137,8 +137,8 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             field="idle_expired_count_max",
             default="10000",
             parse=integer(0, INT64_MAX),
-            description="Maximum number of expired records per partition that are dead-lettered while the queue is "
-            "paused or has no workers. Further expired records are dropped.",
+            description="Maximum number of expired records per partition that are dead-lettered while the queue "
+            "has no workers. Further expired records are dropped.",
             feature_level=3,
         ),
         GroupConfigKey(

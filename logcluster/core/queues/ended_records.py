@@ -139,8 +139,8 @@ class EndedRecords:
     # Expiry.
 
     def track_idleness(self, wall_ms: int) -> None:
-        """Note whether a worker can acquire records. With 0 for the time, idleness can only end."""
-        if (self._locks.sessions or self._locks.leases.held_count) and not self._policy.is_paused:
+        """Note whether the queue has a worker. With 0 for the time, idleness can only end."""
+        if self._locks.sessions or self._locks.leases.held_count:
             self._idleness.end()
         elif wall_ms:
             self._idleness.begin(wall_ms)

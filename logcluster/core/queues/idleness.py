@@ -16,7 +16,7 @@ ABSENCE_MS: Final = 5 * 60 * 1_000
 
 
 class Idleness:
-    """How long a queue has been without workers or paused, and how many records have expired meanwhile.
+    """How long a queue has been without workers, and how many records have expired meanwhile.
 
     Args:
         idle_ms_max: after this time the queue is abandoned.
@@ -46,7 +46,7 @@ class Idleness:
             self.since_ms, self.is_changed = wall_ms, True
 
     def end(self) -> None:
-        """A worker can take records."""
+        """The queue has a worker."""
         if self.since_ms:
             self.since_ms, self.expired_count, self.is_changed = 0, 0, True
 

@@ -160,7 +160,6 @@ class QueuePartitionState:
         self._read_ahead.set_in_flight_count_max(policy.in_flight_count_max)
         self.priorities = priorities_for(self.priorities, self._backlog, self._locks, policy.priority_max)
         self.ended.set_policy(policy)
-        self.ended.track_idleness(0)
 
     def rescan(self) -> None:
         """Discard the index of priorities, because the expiry times in it are outdated."""

@@ -197,8 +197,7 @@ async def test_an_idle_queue_copies_a_bounded_number_of_records(
 ) -> None:
     async with QueueBroker(idle_expired_count_max=5, is_paused=is_paused) as bench, TaskScope("test") as scope:
         await bench.join()
-        if not is_paused:
-            bench.queues.end_session("g", "w1")
+        bench.queues.end_session("g", "w1")
         kept = Retention(bench, scope)
         for _ in range(3):
             await expire_some(bench, kept, 4)
@@ -217,9 +216,10 @@ async def test_a_worker_that_returns_ends_the_abandonment() -> None:
         assert [offset for offset, _ in letters(bench)] == [0, 1, 4, 5]
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
 @in_virtual_time
-async def test_a_queue_with_workers_copies_everything_that_expires() -> None:
-    async with QueueBroker(idle_expired_count_max=0) as bench, TaskScope("test") as scope:
+async def test_a_queue_with_workers_copies_everything_that_expires(is_paused) -> None:
+    async with QueueBroker(idle_expired_count_max=0, is_paused=is_paused) as bench, TaskScope("test") as scope:
         await bench.join()
         await expire_some(bench, Retention(bench, scope), 4)
         assert len(letters(bench)) == 4
