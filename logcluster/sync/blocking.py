@@ -64,7 +64,7 @@ class Blocking:
 
     @property
     def _is_usable(self) -> bool:
-        return thread.is_running and not self._is_inherited
+        return thread.is_running and not self._is_inherited and not sys.is_finalizing()
 
     @property
     def _usable_target(self) -> Any:
@@ -183,8 +183,8 @@ def _leave(
     error: BaseException | None,
     traceback: TracebackType | None,
 ) -> None:
-    if blocking._is_inherited:
-        return  # a forked child leaves a block of its parent, which goes on there
+    if blocking._is_inherited or sys.is_finalizing():
+        return  # the block goes on in the parent process, or the loop's thread can no longer run
     try:
         thread.run(blocking._target.__aexit__(error_type, error, traceback))
     finally:

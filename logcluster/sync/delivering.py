@@ -99,7 +99,7 @@ class BlockingRecord(Blocking, Generic[Value_co, Key_co]):
     def __exit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if error_type is GeneratorExit or self._is_inherited:
+        if self._is_inherited or (error_type is GeneratorExit and not self._is_usable):
             return
         target: Any = self._target
         self._wait(target.__aexit__(error_type, error, traceback))
