@@ -21,6 +21,7 @@ from logcluster.api.kafka.codec.produce import (
 from logcluster.api.kafka.errors import leader_of, produce_error_code
 from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Presence, Request, Served
+from logcluster.api.kafka.sequence_gaps import Attempt
 from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
 from logcluster.broker.requests.visibility import message_without_name
@@ -49,6 +50,17 @@ _BATCH_START: Final = Struct(">qiib")
 _BATCH_SIZE_FROM: Final = 12
 
 
+class _Part(PartitionAck):
+    """The result for one partition, and the place of its batch among those of the connection."""
+
+    __slots__ = ("attempt", "previous")
+    attempt: Attempt | None
+    previous: Attempt | None
+
+    def follows_failure(self) -> bool:
+        return self.previous is not None and self.previous.has_failed
+
+
 class ProduceRequests:
     """Handles Produce requests, and responds as soon as each has the required acknowledgements."""
 
@@ -71,21 +83,21 @@ class ProduceRequests:
         asked = run_one(reading)
         if asked is None:
             return partial(self._produce_in_turns, reading)
-        acks = [PartitionAck(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
+        acks = [_Part(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
 
         def end() -> None:
             answer(_failed_silently(acks) if asked.acks == ACKS_NONE else (run_all(self._write(acks, request)),))
 
         call = self._open(request, asked, end)
         for item, ack in zip(asked.partitions, acks, strict=True):
-            _append(call, asked, item, ack, request.over_quota)
+            _append(call, asked, item, ack, request)
         call.end()
         return None
 
     async def _produce_in_turns(self, reading: Steps[ProduceRequest], request: Request) -> Answer:
         """As `produce`, for very many partitions."""
         asked = await run_in_turns(reading, request.turns)
-        acks = [PartitionAck(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
+        acks = [_Part(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
         settled = asyncio.get_running_loop().create_future()
 
         def end() -> None:
@@ -94,7 +106,7 @@ class ProduceRequests:
 
         call = self._open(request, asked, end)
         for index, (item, ack) in enumerate(zip(asked.partitions, acks, strict=True), 1):
-            _append(call, asked, item, ack, request.over_quota)
+            _append(call, asked, item, ack, request)
             if not index % PARTITIONS_PER_TURN:
                 request.turns.spend(STEP_COST)
                 await request.turns.next()
@@ -104,7 +116,7 @@ class ProduceRequests:
             return _failed_silently(acks)
         return (await run_in_turns(self._write(acks, request), request.turns),)
 
-    def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[PartitionAck]:
+    def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[_Part]:
         return self._produce.open(
             request.caller,
             partial(self._report, request.presence),
@@ -113,16 +125,19 @@ class ProduceRequests:
             timeout_ms=max(asked.timeout_ms, 0),
             transactional_id=asked.transactional_id,
             is_announced=request.version < WITHOUT_ANNOUNCEMENT,
+            follows_failure=_Part.follows_failure,
         )
 
     def _report(
-        self, presence: Presence | None, ack: PartitionAck, produced: Produced | None, error: LogClusterError | None
+        self, presence: Presence | None, ack: _Part, produced: Produced | None, error: LogClusterError | None
     ) -> None:
         """Record the result of one partition."""
         if produced is not None:
             ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
         if error is not None:
             ack.error_code, ack.message = produce_error_code(error), error.message
+            if ack.attempt is not None:
+                ack.attempt.has_failed = True
             if presence is not None:
                 ack.error_code = presence.gaps.code_for((ack.topic_id or ack.topic, ack.partition), ack.error_code)
             if ack.topic_id and isinstance(error, TopicAuthorizationFailed):
@@ -132,23 +147,28 @@ class ProduceRequests:
             if ack.records:
                 ack.record_errors = record_errors(ack.records, error, self._turns)
 
-    def _write(self, acks: list[PartitionAck], request: Request) -> Steps[bytes]:
+    def _write(self, acks: list[_Part], request: Request) -> Steps[bytes]:
         leaders = self._brokers.seen_by(request.caller).leaders(acks)
         return write_produced(acks, request.version, leaders, throttle_ms=request.throttle_ms)
 
 
 def _append(
-    call: ProduceCall[PartitionAck],
+    call: ProduceCall[_Part],
     asked: ProduceRequest,
     item: PartitionRecords,
-    ack: PartitionAck,
-    over_quota: LogClusterError | None,
+    ack: _Part,
+    request: Request,
 ) -> None:
     """Append what is for one partition, or say why not."""
+    if request.presence is None:
+        ack.attempt = ack.previous = None
+    else:
+        partition = item.topic_id or item.topic, item.partition
+        ack.attempt, ack.previous = request.presence.gaps.note_batch(partition, item.records)
     error: LogClusterError | None = None
-    if over_quota is not None:
+    if request.over_quota is not None:
         # Clients retry this code; Kafka never returns THROTTLING_QUOTA_EXCEEDED for Produce.
-        error = NotEnoughReplicas(over_quota.message)
+        error = NotEnoughReplicas(request.over_quota.message)
     elif asked.acks not in (ACKS_ALL, ACKS_LEADER, ACKS_NONE):
         error = InvalidRequiredAcks(acks=asked.acks)
     elif not item.topic:
@@ -169,7 +189,7 @@ def _append(
         call.refuse(ack, error)
 
 
-def _failed_silently(acks: list[PartitionAck]) -> HangUp | None:
+def _failed_silently(acks: list[_Part]) -> HangUp | None:
     """Without acks there is no answer; the end of the connection says that something was not written."""
     refused = next((ack for ack in acks if ack.error_code), None)
     if refused is None:

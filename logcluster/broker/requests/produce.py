@@ -88,6 +88,7 @@ class ProduceCall(Generic[Part]):
         "count",
         "deadline_ms",
         "ended",
+        "follows_failure",
         "is_announced",
         "report",
         "size_bytes",
@@ -104,10 +105,12 @@ class ProduceCall(Generic[Part]):
         deadline_ms: int,
         transactional_id: str,
         is_announced: bool,
+        follows_failure: Callable[[Part], bool] | None,
     ) -> None:
         self.caller = caller
         self.transactional_id = transactional_id
         self.is_announced = is_announced
+        self.follows_failure = follows_failure
         self.report = report
         self.acks_all = acks_all
         self.deadline_ms = deadline_ms
@@ -207,6 +210,7 @@ class ProduceHandler:
         timeout_ms: int = 0,
         transactional_id: str = "",
         is_announced: bool = False,
+        follows_failure: Callable[[Part], bool] | None = None,
     ) -> ProduceCall[Part]:
         """Begin a request.
 
@@ -216,11 +220,14 @@ class ProduceHandler:
             timeout_ms: how long the replicas may take; 0: the default.
             transactional_id: whose transaction the batches belong to; empty: to none.
             is_announced: the producer has told the coordinator of the partitions; see `TransactionJoiner.join`.
+            follows_failure: whether the batch before this one has failed; for clients that pipeline their first ones.
         """
         timeout_ms = min(timeout_ms or REQUEST_DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX)
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # Without names, which take as long as the rest.
-        return ProduceCall(self, caller, report, ended, acks_all, deadline_ms, transactional_id, is_announced)
+        return ProduceCall(
+            self, caller, report, ended, acks_all, deadline_ms, transactional_id, is_announced, follows_failure
+        )
 
     def take(
         self,

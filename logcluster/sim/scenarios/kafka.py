@@ -1,4 +1,4 @@
-"""Scenarios of Kafka clients: responses that make librdkafka store a batch twice, and a late commit (P4, P6)."""
+"""Scenarios of Kafka clients: responses that make librdkafka lose or repeat a batch, and a late commit (P1, P4, P6)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kafka.protocol.producer import ProduceRequest
 from logcluster.api.kafka import errors
 from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.broker.coordinators.groups.forwarder import GroupForwarder
-from logcluster.broker.requests import batch_checks
+from logcluster.broker.requests import append_batcher, batch_checks
 from logcluster.check.payload import encode
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import GROUP_TOPIC
@@ -78,8 +78,6 @@ class _Producer(_Client):
     async def open(self) -> _Producer:
         self._identity = await self.run(new_identity(self.cluster))
         self._connection, _ = await self.run(self.cluster.leader(TOPIC, 0))
-        self.send("first")
-        await self.flush()
         return self
 
     def send(self, value: str, key: bytes | None = None) -> None:
@@ -97,7 +95,10 @@ class _Producer(_Client):
                 result = (await response).responses[0].partition_responses[0]
                 code = result.error_code
                 if not code:
-                    self._voice.ok(batch.operation, [f"{TOPIC}-0", result.base_offset, batch.value])
+                    for stored in (*retries, batch):  # a success confirms the batches before it too
+                        offset = max(0, result.base_offset - (batch.sequence - stored.sequence))
+                        self._voice.ok(stored.operation, [f"{TOPIC}-0", offset, stored.value])
+                    retries.clear()
                 elif code in RETRIED_BY_LIBRDKAFKA or code == OUT_OF_ORDER_SEQUENCE:
                     retries.append(batch)
                 else:
@@ -130,6 +131,8 @@ async def _batch_in_doubt(stage: Stage) -> tuple[_Producer, int, int]:
     leader, follower = stage.others(stage.controller())
     await stage.create_topic(TOPIC, [leader, follower])
     producer = await _Producer(stage).open()
+    producer.send("first")
+    await producer.flush()
     stage.crash(follower)
     producer.send("in-doubt")
     await stage.wait_until(lambda: stage.log_end(leader, TOPIC) == 2, "the batch is appended")
@@ -153,14 +156,29 @@ async def _gap_behind_refusal(stage: Stage) -> None:
     await producer.flush()
 
 
+async def _first_batch_refused(stage: Stage) -> None:
+    leader, follower = stage.others(stage.controller())
+    await stage.create_topic(TOPIC, [leader, follower])
+    producer = await _Producer(stage).open()
+    stage.crash(follower)
+    await stage.wait_until(lambda: stage.in_sync(TOPIC) == (leader,), "too few replicas are in sync")
+    await stage.sleep(50)
+    producer.send("refused")
+    await stage.sleep(20)
+    await _rejoin(stage, follower)
+    producer.send("second")
+    producer.send("third")
+    await producer.flush()
+
+
 async def _overload(stage: Stage) -> None:
     producer, leader, follower = await _batch_in_doubt(stage)
-    await _rejoin(stage, follower)
     stage.slow_disk(leader, 10)
     with patch.object(batch_checks, "UNCHECKED_BATCHES_SIZE_BYTES_MAX", 1):
         producer.send("waits-for-its-check", key=bytes(batch_checks.DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX))
         producer.send("refused")
         await stage.sleep(100)
+    await _rejoin(stage, follower)  # only now, because a success would resolve the batch in doubt
     await producer.flush()
 
 
@@ -225,6 +243,17 @@ SCENARIOS: Final = (
         play=_gap_behind_refusal,
         options=_OPTIONS,
         patch=Patch(Edit(SequenceGaps.code_for, "and counts.get(key)", "and False")),
+    ),
+    Scenario(
+        name="first-batch-refused",
+        title="A new producer's second batch is appended, so it takes its refused first one for delivered",
+        source="confluent-kafka-go #921",
+        safeguard="a batch of an unknown producer is refused if the one before it on the connection has failed",
+        ablation="kafka-first-gap-is-refused",
+        expected=frozenset({"lost-write"}),
+        play=_first_batch_refused,
+        options=_OPTIONS,
+        patch=Patch(Edit(append_batcher._hides_gap, "entry is None or not entry.batches", "False")),
     ),
     Scenario(
         name="overload-taken-for-final",

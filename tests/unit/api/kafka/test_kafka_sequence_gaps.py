@@ -3,6 +3,7 @@
 from logcluster.api.kafka import sequence_gaps
 from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.model.errors import MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber
+from logcluster.record.builder import build_batch
 
 GAP, RETRY = OutOfOrderSequenceNumber.code, NotEnoughReplicas.code
 
@@ -20,3 +21,17 @@ def test_the_oldest_refusal_is_forgotten(monkeypatch) -> None:
     for partition in "abac":
         gaps.code_for(partition, RETRY)
     assert [gaps.code_for(partition, GAP) for partition in "abc"] == [RETRY, GAP, RETRY]
+
+
+def test_a_batch_continues_only_its_predecessor_among_the_latest_partitions(monkeypatch):
+    def continues(sequence, partition="a", epoch=0):
+        batch = build_batch([(0, None, b"v", ())] * 2, producer_id=7, producer_epoch=epoch, base_sequence=sequence)
+        return gaps.note_batch(partition, batch)[1] is not None
+
+    monkeypatch.setattr(sequence_gaps, "PARTITIONS_MAX", 2)
+    gaps = SequenceGaps()
+    assert [continues(sequence) for sequence in (2**31 - 2, 0, 2, 0, 2)] == [False, True, True, False, True]
+    assert not continues(4, partition="b")
+    assert not continues(4, epoch=1)
+    assert not continues(4), "it is forgotten"
+    assert gaps.note_batch("a", b"short") == (None, None)
