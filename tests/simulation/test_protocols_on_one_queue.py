@@ -13,13 +13,13 @@ from logcluster.model.errors import InvalidRequest, LogClusterError, Preconditio
 from logcluster.runtime.scope import TaskScope
 
 
-def scenario(script):
+def scenario(script, **settings):
     def test():
         async def main(cluster):
             async with cluster.world.connect(cluster.world.driver) as client:
                 await script(cluster, client)
 
-        Relays(brokers=1, settings={"groups.initial_rebalance_delay_ms": 0}).run(main)
+        Relays(brokers=1, settings={"groups.initial_rebalance_delay_ms": 0, **settings}).run(main)
 
     return test
 
@@ -206,14 +206,14 @@ def test_a_running_lease_prevents_expiry_and_a_deletion_if_unused(is_restarted):
     async def script(cluster, client):
         queue = await cluster.declare("q", expires=2_000)
         await cluster.store(0, queue, [1, 2])
-        await client.leases(queue.topic, group=queue.topic).receive(1, wait_ms=1_000, visibility_timeout_ms=600_000)
+        await client.leases(queue.topic, group=queue.topic).receive(1, wait_ms=1_000, visibility_timeout_ms=60_000)
         if is_restarted:
             cluster.world.nodes[0].crash()
-        await asyncio.sleep(400)
+        await asyncio.sleep(45)
         assert queue.topic in await client.admin.list_topics()
         with pytest.raises(PreconditionFailed, match="in use"):
             await client.admin.routing.delete_queue("q", if_unused=True)
-        await asyncio.sleep(210)
+        await asyncio.sleep(45)
         assert queue.topic not in await client.admin.list_topics()
 
-    scenario(script)()
+    scenario(script, **{"queues.failure_grace_ms": 5_000})()
