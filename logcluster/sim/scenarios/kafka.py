@@ -90,7 +90,8 @@ class _Producer(_Client):
     async def flush(self) -> None:
         """Read the responses, and retry until every batch has an outcome."""
         while self._in_flight:
-            in_flight, self._in_flight, retries, renumbers = self._in_flight, [], [], False
+            in_flight, self._in_flight, renumbers = self._in_flight, [], False
+            retries: list[_Batch] = []
             for batch, response in in_flight:
                 result = (await response).responses[0].partition_responses[0]
                 code = result.error_code
