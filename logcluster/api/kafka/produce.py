@@ -31,6 +31,7 @@ from logcluster.model.errors import (
     LogClusterError,
     NotEnoughReplicas,
     TopicAuthorizationFailed,
+    UnknownProducerId,
     UnknownTopicId,
 )
 from logcluster.model.rights import AclOperation
@@ -58,7 +59,7 @@ class _Part(PartitionAck):
     previous: Attempt | None
 
     def follows_failure(self) -> bool:
-        return self.previous is not None and self.previous.has_failed
+        return self.previous is not None and self.previous.error_code != 0
 
 
 class ProduceRequests:
@@ -136,8 +137,11 @@ class ProduceRequests:
             ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
         if error is not None:
             ack.error_code, ack.message = produce_error_code(error), error.message
+            if ack.previous is not None and ack.previous.error_code == UnknownProducerId.code:
+                # librdkafka would keep a retriable batch, and its commit would wait for it instead of failing.
+                ack.error_code = UnknownProducerId.code
             if ack.attempt is not None:
-                ack.attempt.has_failed = True
+                ack.attempt.error_code = ack.error_code
             if presence is not None:
                 ack.error_code = presence.gaps.code_for((ack.topic_id or ack.topic, ack.partition), ack.error_code)
             if ack.topic_id and isinstance(error, TopicAuthorizationFailed):

@@ -26,11 +26,11 @@ _NUMBERS: Final = Struct(">43xqhii")
 class Attempt:
     """One transmission of an idempotent batch."""
 
-    __slots__ = ("has_failed", "next_sequence")
+    __slots__ = ("error_code", "next_sequence")
 
     def __init__(self, next_sequence: int) -> None:
         self.next_sequence = next_sequence
-        self.has_failed = False
+        self.error_code = 0
 
 
 class SequenceGaps:

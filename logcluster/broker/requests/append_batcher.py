@@ -24,7 +24,7 @@ from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, NotEnoughReplicas
 from logcluster.model.limits import KIB
-from logcluster.record.header import BatchHeader, NewBatch
+from logcluster.record.header import NewBatch
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import LoopBudget
@@ -166,19 +166,17 @@ class AppendBatcher:
                 _append_together(leadership, batches, members)
                 batches, members, size_bytes = [], [], len(batch)
             # Only now is it known whether the batches before it could be written.
-            if call.follows_failure is not None and call.follows_failure(part) and _hides_gap(partition, header):
+            if (
+                call.follows_failure is not None
+                and call.follows_failure(part)
+                and partition.replica.producers.can_miss_gap(header.producer_id)
+            ):
                 call.settle(part, NotEnoughReplicas("the producer's previous batch has failed; retry in order"))
                 continue
             batches.append(new)
             members.append((call, part))
         if leadership is not None and members:
             _append_together(leadership, batches, members, self._end_turn if is_last else None)
-
-
-def _hides_gap(partition: Partition, header: BatchHeader) -> bool:
-    """Whether the partition has no sequence of this producer, so that it cannot notice a missing batch."""
-    entry = partition.replica.producers.get(header.producer_id)
-    return entry is None or not entry.batches
 
 
 def _is_new(partition: Partition) -> bool:

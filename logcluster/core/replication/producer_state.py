@@ -133,6 +133,11 @@ class ProducerStates:
         """Everyone who is remembered, by producer id."""
         return self._entries.items()
 
+    def can_miss_gap(self, producer_id: int) -> bool:
+        """Whether a producer's sequence is unknown or may be reused, so that a missing batch can go unnoticed."""
+        entry = self._entries.get(producer_id)
+        return entry is None or not entry.batches or entry.may_be_aborted(entry.batches[-1])
+
     def check_append(
         self, producer_id: int, producer_epoch: int, base_sequence: int, record_count: int
     ) -> ProducerBatch | None:
@@ -160,10 +165,12 @@ class ProducerStates:
                 # The common case. No remembered batch starts here: five batches do not go round 2^31 sequences.
                 # A producer that keeps its epoch may have written here so long ago that only its last marker is known.
                 return None
-            if (batch := _find(batches, base_sequence, record_count)) is not None:
-                if entry.may_be_aborted(batch):
-                    # librdkafka reuses the sequence of a batch that it took for unsent. This error gets it a new epoch.
-                    raise UnknownProducerId("the sequence belongs to an earlier transaction", producer_id=producer_id)
+            batch = _find(batches, base_sequence, record_count)
+            is_used = bool(batches) and advance_sequence(expected, -base_sequence) <= SEQUENCE_MAX // 2
+            if is_used and entry.may_be_aborted(batch or batches[-1]):
+                # librdkafka reuses the sequences of records that it took for unsent. This error gets it a new epoch.
+                raise UnknownProducerId("the sequence belongs to an earlier transaction", producer_id=producer_id)
+            if batch is not None:
                 return batch
             probe("producer.out_of_order_refused")
             raise OutOfOrderSequenceNumber(

@@ -15,8 +15,9 @@ from kafka.protocol.producer import ProduceRequest
 from logcluster.api.kafka import errors
 from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.broker.coordinators.groups.forwarder import GroupForwarder
-from logcluster.broker.requests import append_batcher, batch_checks
+from logcluster.broker.requests import batch_checks
 from logcluster.check.payload import encode
+from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
@@ -254,7 +255,7 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_first_batch_refused,
         options=_OPTIONS,
-        patch=Patch(Edit(append_batcher._hides_gap, "entry is None or not entry.batches", "False")),
+        patch=Patch(Edit(ProducerStates.can_miss_gap, "return entry is None or", "return False if entry is None else")),
     ),
     Scenario(
         name="overload-taken-for-final",
