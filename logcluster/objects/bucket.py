@@ -6,6 +6,7 @@ with its session token, and the URL, which may contain a signature.
 
 from __future__ import annotations
 
+import atexit
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -15,6 +16,9 @@ from typing import Any, Final, NamedTuple
 from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.model.tiering.location import BucketLocation, is_valid_endpoint
 from logcluster.objects.credentials import find_credentials
+from logcluster.runtime.exits import wait_for_native_callbacks
+
+atexit.register(wait_for_native_callbacks)
 
 
 class _Provider(NamedTuple):

@@ -5,8 +5,14 @@ from __future__ import annotations
 import atexit
 import sys
 import threading
+import traceback
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Final
+
+from logcluster.runtime.clock import block_ms
+
+NATIVE_WAIT_MS_MAX: Final = 5_000
 
 
 class _ExitHook:
@@ -45,3 +51,15 @@ def at_exit(callback: Callable[[bool], None]) -> None:
     # The hook of concurrent.futures. It is private, and refuses callbacks once the shutdown has begun.
     with suppress(AttributeError, RuntimeError):
         threading._register_atexit(main_thread_ended)  # type: ignore[attr-defined]
+
+
+def wait_for_native_callbacks() -> None:
+    """Wait until no thread of an extension is handing a result to an event loop.
+
+    CPython ends a thread that needs the GIL during finalization, which aborts the process if it has Rust frames.
+    """
+    for _ in range(NATIVE_WAIT_MS_MAX):
+        outermost = [list(traceback.walk_stack(frame))[-1][0] for frame in sys._current_frames().values()]
+        if all(frame.f_code.co_name != "call_soon_threadsafe" for frame in outermost):
+            return
+        block_ms(1)
