@@ -313,6 +313,7 @@ class Outbox(Generic[Ticket]):
                 self._fail_uncertain(resolved)
             self._start_over()
         elif isinstance(error, OutOfOrderSequenceNumber | UnknownProducerId) and not self._is_overtaken:
+            self._fail_uncertain(resolved)  # this may be a deposed leader, whose successor has stored them
             self._start_over()
         self._rewind()
         self._last_error = error

@@ -323,3 +323,20 @@ def test_a_refused_retry_does_not_deny_that_an_earlier_attempt_was_stored(refusa
     ((attempt, _),) = scene.take()
     scene.respond(attempt, refusal)
     assert scene.failed == {1: RequestTimedOut}
+
+
+def test_a_deposed_leader_cannot_prove_that_a_batch_is_missing():
+    scene, deposed = Scene(), Leader()
+    scene.publish()
+    ((attempt, data),) = scene.take()
+    deposed.append(data)
+    scene.respond(attempt, scene.leader.append(data))
+    ((_, data),) = scene.pipeline(1)
+    scene.leader.append(data)
+    scene.outbox.redirect()
+    scene.publish()
+    ((attempt, data),) = scene.take()
+    scene.respond(attempt, deposed.append(data))
+    scene.finish()
+    assert scene.leader.log == [0, 1, 2, 3]
+    assert scene.failed == {2: RequestTimedOut}
