@@ -67,7 +67,7 @@ class Forwarder:
             return (error.retriable or not error.definite) and topic_id not in self._image().deleted_topic_ids
 
         return await self._peers.call(
-            partial(self._find_leader, topic, topic_id, partition),
+            partial(self._address, item),
             local=partial(_append_locally, self._produce, item),
             remote=partial(_append_remotely, item),
             policy=RETRY_POLICY,
@@ -76,8 +76,15 @@ class Forwarder:
             on_retry=lambda: probe("forwarding.sent_again"),
         )
 
-    async def _find_leader(self, topic: str, topic_id: TopicId, partition: int) -> BrokerRegistration:
-        return find_leader(self._image(), topic, topic_id, partition)
+    async def _address(self, item: pb.PartitionProduce) -> BrokerRegistration:
+        """Find the leader and name its epoch, so that no attempt reaches an older leader than the previous one did.
+
+        A deposed leader would report a sequence gap, and the caller would send a stored batch under a new producer ID.
+        """
+        image, topic_id = self._image(), TopicId(item.topic_id)
+        if (registration := image.partition(topic_id, item.partition)) is not None:
+            item.leader_epoch = registration.leader_epoch
+        return find_leader(image, item.topic, topic_id, item.partition)
 
 
 def find_leader(image: MetadataImage, topic: str, topic_id: TopicId, partition: int) -> BrokerRegistration:
@@ -117,7 +124,7 @@ async def _append_locally(produce: ProduceHandler, item: pb.PartitionProduce, ti
             settled.set_result(None)
 
     call = produce.open(THIS_NODE, report, end, acks_all=True, timeout_ms=timeout_ms)
-    call.append(item, item.batch, None)
+    call.append(item, item.batch, None, leader_epoch=item.leader_epoch)
     call.end()
     await settled
     if errors:

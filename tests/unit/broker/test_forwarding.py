@@ -8,7 +8,7 @@ import pytest
 from support.broker.transaction_broker import CONTEXT, TOPIC_ID, Broker
 
 from logcluster.broker.forwarding import Forwarder
-from logcluster.model.errors import InvalidRecord, RequestTimedOut, UnknownTopicId
+from logcluster.model.errors import InvalidRecord, RequestTimedOut, StaleEpochError, UnknownTopicId
 from logcluster.model.ids import Endpoint
 from logcluster.record.builder import build_batch
 
@@ -19,6 +19,7 @@ class World:
     def __init__(self, own_id):
         self.broker = Broker()
         self.leader_id = 1
+        self.leader_epoch = self.broker.partition.role.leader_epoch
         self.brokers = {1: SimpleNamespace(broker_id=1, host="one", lane_port=7071)}
         self.deleted = {}
         self.lost = []
@@ -35,7 +36,8 @@ class World:
         return self.deleted
 
     def partition(self, topic_id, index):
-        return None if topic_id in self.deleted else SimpleNamespace(leader_id=self.leader_id)
+        registration = SimpleNamespace(leader_id=self.leader_id, leader_epoch=self.leader_epoch)
+        return None if topic_id in self.deleted else registration
 
     # The clock.
 
@@ -142,3 +144,21 @@ async def test_a_partition_without_a_leader_is_waited_for_until_the_time_is_over
 
     world.sleep_ms = elect
     assert await world.send() == 0
+
+
+@pytest.mark.parametrize("own_id", [1, 2])
+@pytest.mark.parametrize("difference", [-1, 1])
+async def test_only_the_leader_epoch_in_the_senders_metadata_judges_a_batch(own_id, difference):
+    world = World(own_id)
+    world.broker.lead()
+    epoch = world.broker.partition.role.leader_epoch
+    world.leader_epoch = epoch + difference
+    with pytest.raises(StaleEpochError):
+        await world.send(values=[b"refused"])
+
+    async def catch_up(delay_ms):
+        world.leader_epoch = epoch
+
+    world.sleep_ms = catch_up
+    await world.send()
+    assert await world.broker.read() == [b"a", b"b"]
