@@ -150,10 +150,8 @@ def test_a_wrong_password_is_told_quickly(
 
 @pytest.mark.parametrize("kind", clients(*IN_PYTHON))
 def test_a_wrong_password_is_told_by_the_call(guarded: SyncCluster, kind: str) -> None:
-    started_s = time.monotonic()
     with start(kind, guarded, (SHOP[0], "a guess")) as client, pytest.raises(ForeignError, match=r"(?i)password|sasl"):
-        client.ask("create", topic=f"{PREFIX}new", partitions=1)
-    assert time.monotonic() - started_s < QUICKLY_S
+        client.ask("create", timeout_s=QUICKLY_S, topic=f"{PREFIX}new", partitions=1)
 
 
 @pytest.mark.long
