@@ -44,6 +44,24 @@ class ClusterTimeClock:
         return abs(self.skew_ms) > TOLERANCE_MS
 
 
+class CredentialClock:
+    """A `Clock` for the times in tokens and signatures: the machine's, unless other machines have outvoted it.
+
+    The cluster time alone would reject valid credentials while it waits to accept the correction of a lone clock.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self.monotonic_ms = clock.monotonic_ms
+        self.sleep_ms = clock.sleep_ms
+
+    def now_ms(self) -> int:
+        clock = self._clock
+        if isinstance(clock, ClusterTimeClock) and not clock.time.is_confirmed:
+            return clock.machine.now_ms()
+        return clock.now_ms()
+
+
 def stamp_ms(clock: Clock) -> int:
     """The time from which new data counts its age. While the clocks are in doubt, that is the latest of them.
 

@@ -63,7 +63,7 @@ class NodeContext:
     # Time, randomness and I/O. The simulator replaces all of these.
     clock: Clock
     """Its `now_ms` is the cluster time."""
-    machine_clock: Clock
+    credential_clock: Clock
     """For credentials, whose times are set outside the cluster."""
     entropy: Entropy
     disk: DiskExecutor

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 
 from logcluster.api.node_status import NodeFacts, NodeStatus
 from logcluster.api.replica_directory import HostedReplicas
+from logcluster.broker.cluster_clock import CredentialClock
 from logcluster.broker.forwarding import Forwarder
 from logcluster.broker.metadata.known_rights import KnownRights, is_registered
 from logcluster.broker.metadata.loader import MetadataLoader
@@ -99,10 +100,11 @@ class ContextBuilder:
         budget = security.request_budget(access)
         environment.settings.watch(lambda current: current.listeners.request_bytes_max, budget.resize)
         environment.settings.watch(lambda current: current.broker.validate_records, produce.set_deep_check)
+        credential_clock = CredentialClock(environment.clock)
         authentication = NodeAuthentication(
             config,
             rights=rights,
-            clock=environment.machine_clock,
+            clock=credential_clock,
             disk=disk,
             entropy=environment.entropy,
             node_secrets=security.secrets,
@@ -119,7 +121,7 @@ class ContextBuilder:
             status=self._status(facts),
             facts=facts,
             clock=clock,
-            machine_clock=environment.machine_clock,
+            credential_clock=credential_clock,
             entropy=environment.entropy,
             disk=disk,
             filesystem=environment.filesystem,

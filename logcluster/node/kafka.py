@@ -66,7 +66,7 @@ class Kafka(Component):
         self._fetch = FetchRequests(context.fetch, self._brokers, clock=context.clock, quotas=context.quotas)
         self.listener = KafkaListener(
             (*self._record_apis(), *self._cluster_apis(scope), *self._coordinator_apis()),
-            clock=context.machine_clock,
+            clock=context.credential_clock,
             cluster_id=config.cluster.id,
             broker_id=context.node_id,
             certificates=context.security.certificates,

@@ -37,7 +37,7 @@ class Sqs(Component):
             },
             exchanges,
             NodeServices(
-                clock=context.machine_clock,
+                clock=context.credential_clock,
                 random=context.entropy.stream("sqs-request-ids"),
                 certificates=security.certificates,
                 quotas=context.quotas,

@@ -19,7 +19,7 @@ class World:
     def __init__(self, own_id):
         self.broker = Broker()
         self.leader_id = 1
-        self.leader_epoch = self.broker.partition.role.leader_epoch
+        self.leader_epoch = self.broker.leader_epoch
         self.brokers = {1: SimpleNamespace(broker_id=1, host="one", lane_port=7071)}
         self.deleted = {}
         self.lost = []
@@ -151,7 +151,7 @@ async def test_a_partition_without_a_leader_is_waited_for_until_the_time_is_over
 async def test_only_the_leader_epoch_in_the_senders_metadata_judges_a_batch(own_id, difference):
     world = World(own_id)
     world.broker.lead()
-    epoch = world.broker.partition.role.leader_epoch
+    epoch = world.broker.leader_epoch
     world.leader_epoch = epoch + difference
     with pytest.raises(StaleEpochError):
         await world.send(values=[b"refused"])
