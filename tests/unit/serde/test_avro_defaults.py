@@ -87,5 +87,6 @@ def test_a_value_that_would_not_be_read_back_is_refused(registry, annotation, ki
     schema = kind and record(("x", kind))
     cls = annotation and make_dataclass("R", [("x", annotation)])
     codec = Avro(cls, schema=schema, registry=registry) if cls else Avro(schema, registry=registry)
-    with pytest.raises(ValueError, match="could not be read"):
+    # Some releases of fastavro reject the UUID themselves.
+    with pytest.raises(ValueError, match=r"could not be read|badly formed hexadecimal UUID"):
         bound(codec).encode(cls(value) if cls else {"x": value})
