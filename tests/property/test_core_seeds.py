@@ -194,7 +194,7 @@ def test_rare_states_are_reached(run: Callable[..., CoreResult], expected: tuple
 def test_findings_have_names_from_the_vocabulary() -> None:
     """What the ablations bring to light; the rest of the vocabulary is tested by hand in `test_core_checks`."""
     found: set[str] = set()
-    for ablation in ("vote-persistence", "log-freshness", "append-durability"):
+    for ablation in ("vote-persistence", "log-freshness", "append-durability", "resigned-restart"):
         for seed in range(15):
             found |= {name for name, _ in run_raft_seed(seed, ablations=frozenset({ablation})).findings}
     assert found <= set(RAFT_FINDINGS)
