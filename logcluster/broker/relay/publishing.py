@@ -151,6 +151,8 @@ class Publisher:
         self._is_asking_for_id = False
         self._is_closed = False
         self._sweep_timer: asyncio.TimerHandle | None = None
+        self._stamp_ms = 0
+        self._stamped_at_ms: int | None = None
         self.pending_bytes = 0
 
     @property
@@ -169,12 +171,13 @@ class Publisher:
         line = self._lines.get(queue_key(queue)) or self._open_line(queue)
         outbox = line.outbox
         before_bytes = outbox.size_bytes
-        wall_ms = stamp_ms(self._clock)
+        if (now_ms := self._clock.monotonic_ms()) != self._stamped_at_ms:  # too costly for every message
+            self._stamp_ms, self._stamped_at_ms = stamp_ms(self._clock), now_ms
         try:
-            confirmation = outbox.append(message, wall_ms)
+            confirmation = outbox.append(message, self._stamp_ms)
             if confirmation is None:
                 confirmation = asyncio.get_running_loop().create_future()
-                outbox.begin(message, confirmation, wall_ms=wall_ms, now_ms=self._clock.monotonic_ms())
+                outbox.begin(message, confirmation, wall_ms=self._stamp_ms, now_ms=now_ms)
                 line.idle_sweeps = 0
                 self._wake(line)
         except LogClusterError as error:

@@ -232,3 +232,18 @@ def test_a_consumer_sees_every_message_in_order_while_leaders_die_and_finished_r
         assert cluster.nodes[broker_id].node.context.replicas.partition(queue.topic, 0).log.log_start_offset > 0
 
     Relays(seed).run(scenario)
+
+
+def test_messages_of_the_same_millisecond_share_one_reading_of_the_cluster_time(monkeypatch):
+    stamps, stamp_ms = [], publishing.stamp_ms
+    monkeypatch.setattr(publishing, "stamp_ms", lambda clock: stamps.append(stamp_ms(clock)) or stamps[-1])
+
+    async def scenario(cluster):
+        queue = await cluster.declare("jobs")
+        cluster.publish(0, queue, range(5))
+        await cluster.world.sleep_ms(2)
+        await cluster.store(0, queue, range(5))
+        first_ms, second_ms = stamps
+        assert first_ms < second_ms
+
+    Relays(1).run(scenario)
