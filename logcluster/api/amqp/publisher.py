@@ -14,7 +14,7 @@ from logcluster.api.amqp.errors import AmqpError, precondition_failed
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.amqp.frames import content_frames
-from logcluster.core.amqp.messages import Publication
+from logcluster.core.amqp.messages import Publication, has_expiration
 from logcluster.model.errors import DiskFull, QueueFull, ShuttingDown
 from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import REPLY_QUEUE, NamedQueue
@@ -71,7 +71,7 @@ class Publisher:
 
     def _publish(self, incoming: Incoming) -> Awaitable[None] | None:
         context, exchange = self._context, incoming.exchange
-        now_ms = stamp_ms(context.listener.clock)
+        now_ms = stamp_ms(context.listener.clock) if has_expiration(incoming.properties) else 0
         publication = Publication(exchange, incoming.routing_key, incoming.properties, incoming.body, now_ms)
         if (user_id := publication.user_id) is not None and user_id != context.user_name:
             raise precondition_failed(

@@ -56,11 +56,13 @@ class Publication:
         PreconditionFailed: `expiration`, `CC` or `BCC` is invalid.
     """
 
-    __slots__ = ("_properties", "message", "routing_keys")
+    __slots__ = ("_properties", "message", "reply_to", "routing_keys", "user_id")
 
     def __init__(self, exchange: str, routing_key: str, properties: bytes, body: bytes, now_ms: int) -> None:
         self._properties = found = split_properties(properties)
         self.routing_keys = [routing_key]
+        self.user_id = found[fields.USER_ID][1:].decode(errors="replace") if fields.USER_ID in found else None
+        self.reply_to = found[fields.REPLY_TO][1:].decode(errors="replace") if fields.REPLY_TO in found else None
         blind_copies = None
         if b"CC" in found.get(fields.HEADERS, b""):
             application = fields.raw_headers_of(found)
@@ -75,20 +77,6 @@ class Publication:
             headers.append(expiry_header(now_ms + _expiration_ms(found[fields.EXPIRATION][1:])))
         self.message = Message(routing_key.encode(), body, headers)
 
-    @property
-    def user_id(self) -> str | None:
-        """The `user_id` property."""
-        return self._text(fields.USER_ID)
-
-    @property
-    def reply_to(self) -> str | None:
-        """The `reply_to` property."""
-        return self._text(fields.REPLY_TO)
-
-    def _text(self, flag: int) -> str | None:
-        found = string_of(self._properties, flag)
-        return None if found is None else found.decode(errors="replace")
-
     def headers(self) -> Table:
         """Decode the application's headers."""
         return fields.headers_of(self._properties)
@@ -100,12 +88,18 @@ class Publication:
 
     def set_reply_to(self, address: str) -> None:
         """Replace the `reply_to` property, for direct reply-to."""
+        self.reply_to = address
         self._properties[fields.REPLY_TO] = short_string(address.encode())
         self._set_header(PROPERTIES_HEADER, join_properties(self._properties))
 
     def _set_header(self, name: str, value: bytes) -> None:
         headers = [(name, value) if header[0] == name else header for header in self.message.headers]
         self.message = self.message._replace(headers=headers)
+
+
+def has_expiration(properties: bytes) -> bool:
+    """Whether a `Publication` with these encoded properties needs the time."""
+    return int.from_bytes(properties[:2]) & fields.EXPIRATION != 0
 
 
 def record_headers(exchange: str, encoded: bytes, properties: Properties) -> list[tuple[str, bytes | None]]:
