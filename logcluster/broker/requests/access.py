@@ -172,7 +172,10 @@ class Access:
             BrokerNotAvailable, NotReady: this node does not know yet.
         """
         # The way of every record: what was decided once holds until the rules change.
-        if self._rights() is self._decided_by and self._decisions.get((caller, operation, name)):
+        if (rights := self._rights()) is self._decided_by and (
+            self._decisions.get((caller, operation, name))
+            or (operation in _OF_MQTT and rights is not None and self._is_allowed_in_mqtt(caller, operation, name))
+        ):
             return
         if not self._is_known():
             self._check_without_metadata(caller, operation)

@@ -251,3 +251,16 @@ def test_a_denied_lookup_is_restated_only_if_the_user_lacks_the_permission(may_r
         Access(rights=lambda: image).check(ALICE, Operation.DESCRIBE_GROUP, "g")
     error = restated(caught.value, AclOperation.READ, ResourceType.GROUP, "g")
     assert error.message == f"user 'alice' lacks the {lacking} permission on group 'g'"
+
+
+def test_mqtt_is_authorized_only_by_the_current_rules():
+    image = None
+    access = Access(rights=lambda: image)
+    with pytest.raises(BrokerNotAvailable):
+        access.check(ALICE, Operation.PUBLISH_MQTT, "a/b")
+    image = RightsImage()
+    access.check(ALICE, Operation.PUBLISH_MQTT, "a/b")
+    image = rights()
+    for _ in range(2):
+        with pytest.raises(TopicAuthorizationFailed):
+            access.check(ALICE, Operation.PUBLISH_MQTT, "a/b")
