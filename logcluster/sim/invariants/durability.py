@@ -150,13 +150,16 @@ class Durability:
         The leader may go on to commit what the process had reported from its page cache, until the controller knows of
         the next process.
         """
+        broker_epoch = self._broker_epoch(machine.node_id)
         for copy in self._context.copies_on(machine.node_id):
             copy.leave()
+            if broker_epoch is not None:
+                copy.ends_by_broker_epoch.setdefault(broker_epoch, copy.ended_at)
             if power_loss:
                 copy.look_again()
                 if copy.history.was_async:
                     copy.held_at_stop = 0
-                    copy.forgive(POWERLESS, broker_epoch=self._broker_epoch(machine.node_id))
+                    copy.forgive(POWERLESS, broker_epoch=broker_epoch)
 
     def on_node_running(self, machine: NodeView) -> None:
         """The node has recovered its logs: whatever was durable before must be so again.

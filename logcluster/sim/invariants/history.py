@@ -206,6 +206,7 @@ class Copy:
         "durable",
         "durable_to",
         "ended_at",
+        "ends_by_broker_epoch",
         "excuse",
         "excused_below",
         "excused_broker_epoch",
@@ -237,6 +238,8 @@ class Copy:
         """While the node's committed registration is this one, the excuse stays: what that process reported counts."""
         self.excused_below = 0
         """The excuse stays until so much was committed and is held."""
+        self.ends_by_broker_epoch: dict[int, int] = {}
+        """The log end offset at which each registered process stopped."""
         self.was_damaged = False
         self.has_forgotten_producers = False
         self.begin(disk, directory)

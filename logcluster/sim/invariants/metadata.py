@@ -129,7 +129,12 @@ class Metadata:
         )
         # A log that continues an eligible one may replace it; `Election` checks that it has all exposed records.
         copies = self._context.copies.get(PartitionKey(after.topic_id, after.partition), {})
-        ends: dict[int | None, int] = {node_id: copy.log_end_offset for node_id, copy in copies.items()}
+        # The entry can commit after the process that reported a log has stopped and its disk has been replaced.
+        ends: dict[int | None, int] = {
+            node_id: copy.ends_by_broker_epoch.get(image.brokers[node_id].broker_epoch, copy.log_end_offset)
+            for node_id, copy in copies.items()
+            if node_id in image.brokers
+        }
         may_continue = before.leader_id is None and any(
             image.brokers[member].is_active and ends.get(leader_id, 0) > ends.get(member, 0)
             for member in before.eligible_leader_replicas or before.last_known_leaders

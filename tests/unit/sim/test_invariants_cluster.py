@@ -83,6 +83,21 @@ def test_who_may_be_elected(before: dict[str, object], is_unclean: bool, expecte
     assert found(act) == expected
 
 
+@pytest.mark.parametrize(("extra_count", "expected"), [(1, []), (0, ["unsafe-election"])])
+def test_an_election_is_judged_by_the_log_of_the_registered_process(extra_count, expected):
+    async def act(scene):
+        machine = scene.world.nodes[2]
+        copy = scene.copy(machine)
+        copy.leave()
+        copy.ended_at += extra_count
+        machine.crash()
+        copy.ended_at = 0  # as after a start with an empty disk
+        scene.commit(leaderless(scene, eligible_leader_replicas=(1,)))
+        scene.commit(elected(scene, 2))
+
+    assert found(act) == expected
+
+
 def test_a_fenced_broker_is_not_elected() -> None:
     async def act(scene: Scene) -> None:
         epoch = scene.context.image.brokers[2].broker_epoch
