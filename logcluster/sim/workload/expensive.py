@@ -155,11 +155,14 @@ class ExpensiveRequests:
                 self._end_offset = max(self._end_offset, ack.base_offset + 1)
 
     async def fetch(self, leader: Stubs, offset: int) -> None:
-        """Read typed records. The fetch must make progress."""
+        """Read typed records. The fetch must make progress unless a quota holds it back."""
         request = pb.FetchRequest(max_bytes=TYPED_FETCH_SIZE_BYTES, format=pb.FETCH_FORMAT_RECORDS)
         request.partitions.add(topic=self.topic, partition=0, fetch_offset=offset, max_bytes=TYPED_FETCH_SIZE_BYTES)
         try:
             response: pb.FetchResponse = await call(leader.data.Fetch, request, timeout_ms=self._timeout_ms)
+            if response.throttle_ms and not response.partitions:
+                self._ledger.count("expensive", "throttled")
+                return
             (answer,) = response.partitions
             if answer.HasField("error") and answer.error.code:
                 raise error_from_detail(answer.error)
