@@ -57,6 +57,8 @@ class Parcel(NamedTuple):
     queue: Target
     address: Address
     data: bytes
+    leader_epoch: int | None
+    """Set if the batch may already be stored, because a leader in an older epoch would not know that."""
 
 
 class Destination(NamedTuple):
@@ -139,7 +141,7 @@ class LaneCarrier:
             THIS_NODE, report, partial(results, errors), acks_all=True, timeout_ms=ATTEMPT_TIMEOUT_MS
         )
         for index, parcel in enumerate(parcels):
-            call.append(parcel.address, parcel.data, index)
+            call.append(parcel.address, parcel.data, index, leader_epoch=parcel.leader_epoch)
         call.end()
 
 
@@ -147,14 +149,14 @@ def _produce_request(parcels: Sequence[Parcel]) -> data_pb2.ProduceRequest:
     # Without authentication between nodes, this broker counts as a client. Quotas must not delay its responses.
     # The leader responds before the call times out, so that one stuck partition does not fail the others.
     request = data_pb2.ProduceRequest(acks=data_pb2.ACKS_ALL, timeout_ms=ATTEMPT_TIMEOUT_MS - 500, slows_down=True)
-    for _, address, data in parcels:
-        request.partitions.add(topic=address.topic, topic_id=address.topic_id, partition=address.partition, batch=data)
+    for _, (topic, topic_id, partition), data, epoch in parcels:
+        request.partitions.add(topic=topic, topic_id=topic_id, partition=partition, batch=data, leader_epoch=epoch)
     return request
 
 
 def _light_request(parcels: Sequence[Parcel]) -> light_queues_pb2.PublishToLightQueuesRequest:
     request = light_queues_pb2.PublishToLightQueuesRequest()
-    for queue, _, data in parcels:
+    for queue, _, data, _ in parcels:
         assert isinstance(queue, NamedQueue)
         request.batches.add(queue=light_name(queue), batch=data)
     return request

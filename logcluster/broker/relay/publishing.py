@@ -302,7 +302,7 @@ class Publisher:
                 delay_s = (outbox.retry_at_ms - now_ms) / 1000
                 line.timer = asyncio.get_running_loop().call_later(delay_s, self._end_backoff, line)
             return 0
-        broker = line.destination.broker
+        broker, epoch = line.destination
         # A response waits for all its batches, so queues in trouble do not share requests with healthy ones.
         key = broker.broker_id, line.queue.owner is None, outbox.failure_count > 0
         size_bytes = 0
@@ -311,7 +311,7 @@ class Publisher:
             if request is None:
                 request = requests[key] = _Request(broker)
             request.attempts.append((line, attempt))
-            request.parcels.append(Parcel(line.queue, line.address, data))
+            request.parcels.append(Parcel(line.queue, line.address, data, epoch if attempt.batch.is_uncertain else None))
             request.size_bytes += len(data)
             request.message_count += attempt.batch.builder.record_count
             size_bytes += len(data)

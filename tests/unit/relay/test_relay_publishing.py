@@ -100,6 +100,32 @@ def test_a_full_queue_refuses_single_messages_and_may_dead_letter_them():
     Relays().run(scenario)
 
 
+def test_a_leader_in_an_older_epoch_cannot_refuse_what_may_be_stored(monkeypatch):
+    find, send = publishing.find_destination, LaneCarrier.send
+
+    def find_reelected(image, queue):
+        destination = find(image, queue)
+        return destination._replace(epoch=destination.epoch + 2)
+
+    def lose_one_response(carrier, broker, parcels, results):
+        monkeypatch.setattr(LaneCarrier, "send", send)
+        monkeypatch.setattr(publishing, "find_destination", find_reelected)
+        results([Disconnected("no response")])
+
+    async def scenario(cluster):
+        queue = await cluster.declare("jobs", max_length=1, overflow="reject-publish")
+        broker_id = other_than(cluster.leader_of(queue))
+        await cluster.store(broker_id, queue, [0])
+        monkeypatch.setattr(LaneCarrier, "send", lose_one_response)
+        (confirmation,) = cluster.publish(broker_id, queue, [1])
+        await cluster.world.sleep_ms(500)
+        assert not confirmation.done()
+        monkeypatch.setattr(publishing, "find_destination", find)
+        assert await cluster.outcomes([confirmation]) == [QueueFull]
+
+    Relays().run(scenario)
+
+
 def test_the_largest_message_is_stored_and_a_larger_one_fails_alone():
     async def scenario(cluster):
         queue = await cluster.declare("jobs")
