@@ -117,8 +117,7 @@ class LightQueues:
         """
         hosted = self._queues.get(light_key(queue))
         if hosted is not None:
-            self.touch(hosted)
-            hosted.state.publish((message,), self.clock.now_ms(), stamp_ms(self.clock))
+            self._append(hosted, (message,))
 
     def publish_batch(self, key: LightKey, data: bytes) -> None:
         """Append another broker's batch, unless it is a duplicate or the queue does not exist.
@@ -136,10 +135,14 @@ class LightQueues:
         if hosted.producers.check_append(*numbers, header.record_count) is not None:
             return
         records = decode_records(data, check_crc=False)
-        self.touch(hosted)
-        messages = [Message(r.key, r.value or b"", r.headers) for r in records]
-        hosted.state.publish(messages, self.clock.now_ms(), stamp_ms(self.clock))
+        self._append(hosted, [Message(r.key, r.value or b"", r.headers) for r in records])
         hosted.producers.record(*numbers, base_offset=0, last_offset=len(records) - 1, timestamp_ms=0, now_ms=0)
+
+    def _append(self, hosted: _Hosted, messages: Sequence[Message]) -> None:
+        self.touch(hosted)
+        now_ms = self.clock.now_ms()
+        has_ttl = hosted.queue.options.message_ttl_ms is not None
+        hosted.state.publish(messages, now_ms, stamp_ms(self.clock) if has_ttl else now_ms)
 
     def consume(self, queue: NamedQueue, receiver: Receiver, options: ConsumerOptions) -> LightHolder:
         """See `Consuming.consume`."""

@@ -311,7 +311,8 @@ class Publisher:
             if request is None:
                 request = requests[key] = _Request(broker)
             request.attempts.append((line, attempt))
-            request.parcels.append(Parcel(line.queue, line.address, data, epoch if attempt.batch.is_uncertain else None))
+            leader_epoch = epoch if attempt.batch.is_uncertain else None
+            request.parcels.append(Parcel(line.queue, line.address, data, leader_epoch))
             request.size_bytes += len(data)
             request.message_count += attempt.batch.builder.record_count
             size_bytes += len(data)

@@ -122,7 +122,8 @@ class LightQueue(Generic[Key]):
             QueueFull: a length limit refuses them, or there is no memory for them.
         """
         if self.ready_count:
-            self.deal(now_ms)
+            if self.consumers.credit:
+                self.deal(now_ms)
             self.expire(now_ms)
         options = self._options
         if options.overflow != "drop-head" and self._exceeds(len(messages), sum(len(m.value) for m in messages)):
