@@ -44,6 +44,10 @@ class Link:
     is_cut: bool = False
     is_rejecting: bool = False
     """Connection attempts are refused, as by a firewall."""
+    is_port_dropping: bool = False
+    """Connections that the source opened are cut in both directions. Those that the target opened are unaffected."""
+    write_size_bytes_max: int | None = None
+    """A larger write never arrives, and blocks what follows it on its connection, as in a path MTU black hole."""
     reset_probability: float = 0.0
     """Chance that a write resets its connection instead of arriving."""
     tail_probability: float = 0.0
@@ -65,12 +69,17 @@ class LoopbackNetwork:
         self._links: dict[tuple[str, str], Link] = {}
         self._listeners: dict[Endpoint, _LoopbackListener] = {}
         self._transports: dict[LoopbackTransport, None] = {}
+        self.drops_resets = False
+        """Whether a cut also holds back the reset of an aborted connection, which stays open at its other end."""
+        self._held_resets: list[LoopbackTransport] = []
         self._next_port = FIRST_FREE_PORT
         self._next_ephemeral_port = EPHEMERAL_PORT_FIRST
         self.context = Context()
         """Where what travels is scheduled: nobody's."""
         self.on_delivery: Callable[[str, str, bytes], None] | None = None
         """Called with source, target and content of every segment that arrives."""
+        self.on_close: Callable[[str, str], None] | None = None
+        """Called with the end that closes or aborts an open connection, and the other end."""
 
     def node(self, name: str) -> LoopbackNode:
         """Return the view of one node: what its servers and channels take as `network`."""
@@ -93,13 +102,30 @@ class LoopbackNetwork:
         self.link(source, target).is_rejecting = True
         self.reset(source, target)
 
+    def close_port(self, source: str, target: str, *, rejects: bool) -> None:
+        """Drop or reject the connections that `source` opens to `target`, including the existing ones."""
+        link = self.link(source, target)
+        link.is_rejecting, link.is_port_dropping = rejects, not rejects
+        for transport in list(self._transports):
+            if rejects and transport.opened_over is link:
+                transport.reset()
+
     def heal(self, source: str, target: str) -> None:
         """Deliver what was held back, and all that follows."""
         link = self.link(source, target)
-        link.is_cut = link.is_rejecting = False
+        was_port_dropping = link.is_port_dropping
+        link.is_cut = link.is_rejecting = link.is_port_dropping = False
+        link.write_size_bytes_max = None
         for transport in list(self._transports):
-            if transport.source == source and transport.target == target:
+            is_on_link = transport.source == source and transport.target == target
+            if is_on_link or (was_port_dropping and transport.opened_over is link):
                 transport.pump()
+        held, self._held_resets = self._held_resets, []
+        for transport in held:
+            if transport.is_blocked():
+                self.hold_reset(transport)
+            else:
+                transport.reset()
 
     def heal_all(self) -> None:
         """Undo every cut."""
@@ -156,6 +182,7 @@ class LoopbackNetwork:
         client = LoopbackTransport(self, loop, source=source, target=listener.node, peername=tuple(endpoint))
         server = LoopbackTransport(self, loop, source=listener.node, target=source, peername=client_address)
         client.other, server.other = server, client
+        server.opened_over = client.opened_over
         self._transports[client] = None
         self._transports[server] = None
         protocol = factory()
@@ -168,7 +195,7 @@ class LoopbackNetwork:
         delay = 0.0
         if listener is not None:
             there, back = self.link(source, listener.node), self.link(listener.node, source)
-            while there.is_cut or back.is_cut:
+            while there.is_cut or back.is_cut or there.is_port_dropping:
                 await sleep(loop, 0.01)
             delay = self.delay(there) + self.delay(back)
         await sleep(loop, delay)
@@ -179,6 +206,9 @@ class LoopbackNetwork:
         if link.tail_probability > 0 and self.rng.random() < link.tail_probability:
             delay_ms += self.rng.uniform(0, link.tail_delay_ms_max)
         return delay_ms / 1000
+
+    def hold_reset(self, transport: LoopbackTransport) -> None:
+        self._held_resets.append(transport)
 
     def remove_transport(self, transport: LoopbackTransport) -> None:
         self._transports.pop(transport, None)
@@ -243,6 +273,8 @@ class LoopbackTransport(asyncio.Transport):
         self._network = network
         self._loop = loop
         self._link = network.link(source, target)
+        self.opened_over = self._link
+        """The link from the end that connected to the end that listened."""
         self._protocol: LaneProtocol | None = None
         self._unsent: deque[bytes] = deque()
         self._unsent_size_bytes = 0
@@ -313,16 +345,20 @@ class LoopbackTransport(asyncio.Transport):
         return self._is_closing
 
     def close(self) -> None:
+        self._note_close()
         if not self._is_closing:
             self._is_closing = True
             self.pump()
 
     def abort(self) -> None:
+        self._note_close()
         if not self._is_lost:
             self._drop()
             self._lose(None)
             other = self.other
-            if other is not None:
+            if self._network.drops_resets and self.is_blocked():
+                self._network.hold_reset(self)
+            elif other is not None:
                 self._loop.call_soon(other.reset, context=self._network.context)
 
     # The link.
@@ -336,7 +372,7 @@ class LoopbackTransport(asyncio.Transport):
 
     def pump(self) -> None:
         """Let the next segment travel, if the link is free and open."""
-        if self._is_travelling or self._link.is_cut or self._is_lost:
+        if self._is_travelling or self.is_blocked() or self._is_lost:
             return
         if self._unsent:
             self._is_travelling = True
@@ -344,6 +380,16 @@ class LoopbackTransport(asyncio.Transport):
         elif self._is_closing:
             self._is_travelling = True
             self._after_delay(self._arrive_end)
+
+    def is_blocked(self) -> bool:
+        if self._link.is_cut or self.opened_over.is_port_dropping:
+            return True
+        limit = self._link.write_size_bytes_max
+        return limit is not None and bool(self._unsent) and len(self._unsent[0]) > limit
+
+    def _note_close(self) -> None:
+        if not self._is_closing and self._network.on_close is not None:
+            self._network.on_close(self.source, self.target)
 
     def _after_delay(self, step: Callable[[], None]) -> None:
         delay = self._network.delay(self._link)
@@ -355,7 +401,7 @@ class LoopbackTransport(asyncio.Transport):
     def _arrive(self) -> None:
         if self._is_lost or not self._unsent:
             return
-        if self._link.is_cut:
+        if self.is_blocked():
             self._is_travelling = False  # Cut while under way: it waits for the healing.
             return
         segment = self._unsent.popleft()
@@ -372,7 +418,7 @@ class LoopbackTransport(asyncio.Transport):
     def _arrive_end(self) -> None:
         if self._is_lost:
             return
-        if self._link.is_cut:
+        if self.is_blocked():
             self._is_travelling = False
             return
         self._lose(None)

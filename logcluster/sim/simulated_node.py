@@ -53,11 +53,14 @@ class SimulatedNode:
         self._world = world
         self.node_id = node_id
         self.name = f"{world.options.node_prefix}-{node_id}"
+        self.is_voter = not world.options.voters or node_id < world.options.voters
+        self.is_broker = not (self.is_voter and world.options.has_dedicated_controllers)
         self.clock = SimulatedClock(world.loop)
         self.disk = SimulatedDisk()
         self.disk.now_ms = self.clock.now_ms
         self.stores: dict[str, MemoryKeyValueStore] = {}
         self.disk_latency_ms = world.options.disk_latency_ms
+        self.is_disk_hung = False
         self.process: Process | None = None
         self.node: Node | None = None
         self.state: State = "down"
@@ -107,9 +110,9 @@ class SimulatedNode:
 
     @property
     def is_active(self) -> bool:
-        """Running, registered and not fenced, as far as it knows."""
+        """Running, registered and not fenced, as far as it knows. A dedicated controller only has to run."""
         node = self.node
-        return self.state == "running" and node is not None and not node.lifecycle.is_fenced
+        return self.state == "running" and node is not None and not (self.is_broker and node.lifecycle.is_fenced)
 
     @property
     def store(self) -> MemoryKeyValueStore:
@@ -268,7 +271,7 @@ class SimulatedNode:
             self._config(),
             clock=self.clock,
             entropy=process.entropy,
-            disk=SimulatedDiskExecutor(self._disk_rng, lambda: self.disk_latency_ms),
+            disk=SimulatedDiskExecutor(self._disk_rng, lambda: self.disk_latency_ms, lambda: self.is_disk_hung),
             processor=IdleProcessor(),
             filesystem=self.disk,
             open_store=open_store,
@@ -281,7 +284,7 @@ class SimulatedNode:
 
     def _config(self) -> NodeConfig:
         options = self._world.options
-        known = {*range(options.brokers - options.late_nodes), self.node_id}
+        known = range(options.voters) or {*range(options.brokers - options.late_nodes), self.node_id}
         voters = [f"{node_id}@{options.node_prefix}-{node_id}:{LANE_PORT}" for node_id in sorted(known)]
         tree: dict[str, dict[str, Any]] = {
             "cluster": {"id": options.cluster_id},
@@ -291,6 +294,8 @@ class SimulatedNode:
             "scrub": {"enabled": False},  # its task would change what existing seeds do
             "listeners": {"host": self.name, "grpc_port": GRPC_PORT, "lane_port": LANE_PORT, "http_port": HTTP_PORT},
         }
+        if not (self.is_voter and self.is_broker):
+            tree["node"]["roles"] = ["broker" if self.is_broker else "controller"]
         if options.machines:
             tree["node"]["machine"] = f"machine-{self._world.machine_of(self.node_id)}"
         if options.racks:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Iterator
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from logcluster.model.errors import StorageFailure
 from logcluster.sim.disk import SimulatedDisk
@@ -18,17 +18,26 @@ from logcluster.storage.kv_store import Batch, MemoryKeyValueStore
 
 Result = TypeVar("Result")
 
+HUNG_POLL_S: Final = 0.5
+
 
 class SimulatedDiskExecutor:
     """Implements `runtime.disk.DiskExecutor`. The work runs atomically at some point within a random latency.
 
     Args:
         latency_ms: returns the current bounds of the latency.
+        is_hung: returns whether the disk hangs. Work does not start while it does.
     """
 
-    def __init__(self, rng: random.Random, latency_ms: Callable[[], tuple[float, float]]) -> None:
+    def __init__(
+        self,
+        rng: random.Random,
+        latency_ms: Callable[[], tuple[float, float]],
+        is_hung: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._rng = rng
         self._latency_ms = latency_ms
+        self._is_hung = is_hung
 
     async def run(self, work: Callable[[], Result]) -> Result:
         loop = asyncio.get_running_loop()
@@ -37,6 +46,9 @@ class SimulatedDiskExecutor:
         before = total * self._rng.random()
 
         def start() -> None:
+            if self._is_hung():
+                loop.call_later(HUNG_POLL_S, start)
+                return
             # A caller that was cancelled does not stop the work, as with a real thread.
             process = CURRENT_PROCESS.get()
             process.is_beside_loop = True

@@ -45,7 +45,9 @@ class WorldOptions:
     Args:
         cluster_id: the ID of the cluster.
         node_prefix: the start of the nodes' host names. Clusters on one network need different ones.
-        brokers: the number of nodes. Each is both broker and controller.
+        brokers: the number of nodes. By default, each is both broker and controller.
+        voters: how many of the first nodes are controllers. With 0, all are.
+        has_dedicated_controllers: whether the voters lack the broker role.
         late_nodes: how many of the last nodes appear only in their own `quorum.voters`.
         settings: configuration keys for every node, as `section.key`.
         link_delay_ms: bounds of a segment's one-way delay.
@@ -66,6 +68,8 @@ class WorldOptions:
     cluster_id: str = "simulated"
     node_prefix: str = "node"
     brokers: int = 3
+    voters: int = 0
+    has_dedicated_controllers: bool = False
     late_nodes: int = 0
     settings: Mapping[str, Any] = field(default_factory=dict)
     link_delay_ms: tuple[float, float] = (0.1, 1.0)
@@ -197,7 +201,7 @@ class World:
         options.setdefault("standby", standby(self, process, **options))
         process.client_count += 1  # Two clients of one process must not draw the same identifiers.
         return Client(
-            [node.client_endpoint for node in self.nodes.values()],
+            [node.client_endpoint for node in self.nodes.values() if node.is_broker],
             sources={"lane": pool, "grpc": pool},
             clock=process.clock,
             generator=process.entropy.stream(f"client/{process.client_count}"),
