@@ -53,9 +53,9 @@ class Job:
     """A run for a worker to execute.
 
     Args:
-        kind: "cluster", "raft", "replication", "scenario" or "crash-points". It selects the worker's function.
+        kind: "cluster", "raft", "replication", "scenario", "crash-points" or "lasting". It selects the function.
         seed: the seed; 0 for a scenario.
-        name: the name of the scenario or script.
+        name: the name of the scenario, script or case.
         options: keyword arguments of `run.RunOptions` other than seed and plan.
         plan: the plan as JSON, or None to derive it from the seed.
         with_timeline: keep the timeline even if the run passes.

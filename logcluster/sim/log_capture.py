@@ -20,9 +20,9 @@ LINES_MAX: Final = 2_000
 class LogCapture:
     """The most recent log lines of all nodes and clients of a world."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, lines_max: int | None = LINES_MAX) -> None:
         self._world = world
-        self.lines: deque[str] = deque(maxlen=LINES_MAX)
+        self.lines: deque[str] = deque(maxlen=lines_max)
 
     def add(self, level: str, message: str, error: str) -> None:
         if self._world.is_over:
@@ -33,9 +33,9 @@ class LogCapture:
 
 
 @contextmanager
-def captured(world: World, *, level: int = logging.WARNING) -> Iterator[LogCapture]:
+def captured(world: World, *, level: int = logging.WARNING, lines_max: int | None = LINES_MAX) -> Iterator[LogCapture]:
     """Redirect all logging of this interpreter until the block is left."""
-    capture = LogCapture(world)
+    capture = LogCapture(world, lines_max)
     root = logging.getLogger()
     handlers, root_level, own_level = root.handlers[:], root.level, logging.getLogger("logcluster").level
     root.handlers[:] = [_Handler(capture)]

@@ -55,7 +55,7 @@ def _say(answers: Any, message: dict[str, Any]) -> None:
 
 
 def run_job(job: dict[str, Any]) -> dict[str, Any]:
-    """Run a job of any kind: a seed of the cluster or of a core, a scenario, or crash points."""
+    """Run a job of any kind: a seed of the cluster or of a core, a scenario, crash points, or a lasting fault."""
     if job["kind"] == CLUSTER_KIND:
         return run_cluster(job)
     if job["kind"] == "scenario":
@@ -64,6 +64,10 @@ def run_job(job: dict[str, Any]) -> dict[str, Any]:
         from logcluster.sim.crash_points.sweep import run_job as run_crash_points
 
         return run_crash_points(job)
+    if job["kind"] == "lasting":
+        from logcluster.sim.lasting.run import run_job as run_lasting
+
+        return run_lasting(job)
     return run_core(job)
 
 

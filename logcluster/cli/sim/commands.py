@@ -525,6 +525,42 @@ def crash_points(
     crashes.run(settings, planned, workers=jobs)
 
 
+@command(
+    app,
+    "lasting",
+    example="logcluster sim lasting --list\n"
+    "logcluster sim lasting 'three/*-disk/*'\n"
+    "logcluster sim lasting three/cut/controller-voter --trace",
+)
+def lasting(
+    settings: Settings,
+    patterns: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="PATTERN...", help="Names of cases, with * as a wildcard. [default: all]"),
+    ] = None,
+    only_list: Annotated[bool, typer.Option("--list", help="List the cases instead of running them.")] = False,
+    seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, max=SEED_MAX, help="Seed of every case.")] = 1,
+    hold: Annotated[
+        int, typer.Option("--hold", metavar="SECONDS", min=1, max=3_600, help="Virtual time for which the fault lasts.")
+    ] = 30,
+    trace: Annotated[bool, typer.Option("--trace", help="Show the logs and the timeline of each case.")] = False,
+    jobs: JobsOption = None,
+) -> None:
+    """Check that clients are served while a single fault lasts.
+
+    Each case applies one network, disk or process fault to a cluster with default settings, and reports the longest
+    pause for each kind of client, in seconds. Exits with code 1 if any case fails.
+    """
+    require_server_extra("logcluster sim")
+    from logcluster.cli.sim import lasting_faults
+
+    names = lasting_faults.select(patterns or ["*"])
+    if only_list:
+        lasting_faults.print_names(settings, names)
+    else:
+        lasting_faults.run(settings, names, seed=seed, hold_ms=hold * 1000, with_trace=trace, workers=jobs)
+
+
 @command(app, "cores", example="logcluster sim cores --seeds 1..2000 --kind raft")
 def cores(
     settings: Settings,

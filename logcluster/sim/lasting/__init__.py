@@ -1,0 +1,1 @@
+"""Lasting faults: one fault begins and stays, and clients with default settings must be served meanwhile."""
