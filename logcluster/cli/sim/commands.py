@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import OutputFormat, Settings, command, new_group
 from logcluster.cli.output import note, print_json, print_rows, print_table, progress
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.cli.terminal import echo
@@ -544,6 +544,10 @@ def lasting(
         int, typer.Option("--hold", metavar="SECONDS", min=1, max=3_600, help="Virtual time for which the fault lasts.")
     ] = 30,
     trace: Annotated[bool, typer.Option("--trace", help="Show the logs and the timeline of each case.")] = False,
+    invariants: Annotated[
+        bool, typer.Option("--invariants", help="Also check the invariants, which is slower.")
+    ] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="The same as -o json.")] = False,
     jobs: JobsOption = None,
 ) -> None:
     """Check that clients are served while a single fault lasts.
@@ -554,11 +558,14 @@ def lasting(
     require_server_extra("logcluster sim")
     from logcluster.cli.sim import lasting_faults
 
+    if as_json:
+        settings = replace(settings, output=OutputFormat.JSON)
     names = lasting_faults.select(patterns or ["*"])
     if only_list:
         lasting_faults.print_names(settings, names)
     else:
-        lasting_faults.run(settings, names, seed=seed, hold_ms=hold * 1000, with_trace=trace, workers=jobs)
+        options = {"hold_ms": hold * 1000, "with_trace": trace, "with_invariants": invariants}
+        lasting_faults.run(settings, names, seed=seed, options=options, workers=jobs)
 
 
 @command(app, "cores", example="logcluster sim cores --seeds 1..2000 --kind raft")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -41,9 +41,9 @@ def print_names(settings: Settings, names: list[str]) -> None:
 
 
 def run(
-    settings: Settings, names: Sequence[str], *, seed: int, hold_ms: int, with_trace: bool, workers: int | None
+    settings: Settings, names: Sequence[str], *, seed: int, options: Mapping[str, int], workers: int | None
 ) -> None:
-    """Run the cases, and print each result as it arrives."""
+    """Run the cases, and print each result as it arrives. `options` are the keyword arguments of `run_case`."""
     results: list[Result] = []
 
     def add(outcome: Outcome) -> None:
@@ -54,9 +54,8 @@ def run(
         if not settings.is_json:
             _print_result(results[-1])
 
-    options = {"hold_ms": hold_ms, "with_trace": with_trace}
     source = JobList((Job(kind="lasting", name=name, seed=seed, options=options) for name in names), on_each=add)
-    with WorkerPool(workers or processors(), cpu_ms_max=CPU_MS_MAX + hold_ms) as pool:
+    with WorkerPool(workers or processors(), cpu_ms_max=CPU_MS_MAX + options["hold_ms"]) as pool:
         is_interrupted = campaigns.run_until_interrupt(pool, source, on_tick=lambda: None)
     failed = [result.case for result in results if result.findings]
     if settings.is_json:

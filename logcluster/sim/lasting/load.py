@@ -8,7 +8,9 @@ from itertools import permutations
 from typing import Final
 
 from logcluster.client.client import Client
+from logcluster.core.metadata.image import TopicImage
 from logcluster.model.hashing import partition_of
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, TRANSACTION_TOPIC
 from logcluster.sim.event_loop import SimulationError
 from logcluster.sim.faults.cluster_view import ClusterView
@@ -82,8 +84,19 @@ class _Placement:
         return name
 
     async def native(self, kind: type[Stream], route: Route) -> Stream:
+        if kind is QueueStream:
+            return await self._native_queue(route)
         name = await self.topic(kind.kind, route)
         return kind(self._world, route, name, self._key(name, _COORDINATOR_TOPICS[kind], route.entry))
+
+    async def _native_queue(self, route: Route) -> Stream:
+        """The random ID of a queue's topic decides its coordinator, so create topics until one fits."""
+        for number in range(NAMES_MAX):
+            name = await self.topic(f"queue{number}", route)
+            if self._leader(QUEUE_TOPIC, str(TopicIdPartition(self._image_of(name).topic_id, 0))) == route.entry:
+                return QueueStream(self._world, route, name, name)
+            await self._client.admin.delete_topic(name)
+        raise SimulationError(f"broker {route.entry} coordinates none of {NAMES_MAX} queues")
 
     def mqtt(self, route: Route) -> Stream:
         return MqttStream(self._world, route, self._key(f"mqtt-{route.entry}-{route.leader}", MQTT_TOPIC, route.leader))
@@ -105,10 +118,17 @@ class _Placement:
 
     def _key(self, prefix: str, topic_name: str, leader_id: int) -> str:
         """Find a key whose partition of a topic has this leader."""
-        topic = self._view.image().topic_by_name(topic_name)
-        assert topic is not None
         for number in range(NAMES_MAX):
             key = f"{prefix}-{number}"
-            if topic.partitions[partition_of(key, len(topic.partitions))].leader_id == leader_id:
+            if self._leader(topic_name, key) == leader_id:
                 return key
         raise SimulationError(f"broker {leader_id} leads no partition of {topic_name}")
+
+    def _leader(self, topic_name: str, key: str) -> int | None:
+        partitions = self._image_of(topic_name).partitions
+        return partitions[partition_of(key, len(partitions))].leader_id
+
+    def _image_of(self, name: str) -> TopicImage:
+        topic = self._view.image().topic_by_name(name)
+        assert topic is not None
+        return topic

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import asdict
 from typing import Any, Final
 
@@ -29,14 +30,18 @@ OTHER_PHASES_MS_MAX: Final = 600_000
 POLL_MS: Final = 50
 
 
-def run_case(case: Case | str, seed: int = 1, *, hold_ms: int = HOLD_MS, with_trace: bool = False) -> Result:
+def run_case(
+    case: Case | str, seed: int = 1, *, hold_ms: int = HOLD_MS, with_trace: bool = False, with_invariants: bool = False
+) -> Result:
     """Run a case in this process. Raises `KeyError` for a name that is not in `CASES`."""
     run = _Run(CASES[case] if isinstance(case, str) else case, seed, hold_ms)
     world, result = run.world, run.result
-    invariants = Invariants(world, result.findings.append)
-    world.observers.append(invariants)
     level = logging.INFO if with_trace else logging.CRITICAL
-    with captured(world, level=level, lines_max=None) as log, invariants.counting():
+    with captured(world, level=level, lines_max=None) as log, ExitStack() as stack:
+        if with_invariants:
+            invariants = Invariants(world, result.findings.append)
+            world.observers.append(invariants)
+            stack.enter_context(invariants.counting())
         try:
             world.run(run.phases, time_ms_max=hold_ms + OTHER_PHASES_MS_MAX)
         except SimulationError as error:
@@ -89,6 +94,9 @@ class _Run:
         world.timeline.note("repair")
         repair(world)
         await self._recover()
+        for stream in self._streams:
+            stream.process.kill()
+        await world.sleep_ms(POLL_MS)  # a broker cannot close its AMQP channels once the world has ended
         self.result.trace_hash = world.loop.trace_hash()
 
     def _choose_faulty(self) -> list[int]:
@@ -178,7 +186,9 @@ class _Run:
         is_frozen = self._fault.effect == "freeze"
         if self._fault.scope == "cluster":
             return FREEZE_MS + GAP_MS_MAX if is_frozen else SLOW_CLUSTER_GAP_MS_MAX
-        is_at_frozen = is_frozen and stream.kind in ("amqp", "mqtt", "sqs") and stream.route.entry in self.result.faulty
+        is_at_frozen = (
+            is_frozen and stream.kind in ("amqp", "mqtt", "sqs") and self.result.faulty[0] in stream.contacted
+        )
         return GAP_MS_MAX + (TIMEOUT_MS if stream.kind == "kafka" or is_at_frozen else 0)
 
     def _check_gaps(self, since_ms: int) -> None:

@@ -38,6 +38,7 @@ class Stream(ABC):
         name: of the topic or queue.
         owner: the group or transactional ID of a native client.
         progress_ms: the times at which each step succeeded.
+        contacted: the brokers of the address list that it has used.
     """
 
     kind: ClassVar[str]
@@ -48,6 +49,7 @@ class Stream(ABC):
         self.process = world.process(f"{self.kind}-{route.entry}>{route.leader}")
         self.progress_ms: dict[str, list[int]] = {step: [] for step in self.steps}
         self.is_stopping = False
+        self.contacted: set[int] = set()
         self._rng = world.stream(self.process.name)
         self._count = 0
         self._due_ms = world.now_ms + self._rng.randrange(INTERVAL_MS)
@@ -70,6 +72,7 @@ class Stream(ABC):
         """After each error, continue with the next broker of the address list."""
         brokers = [node for node in self.world.nodes.values() if node.is_broker]
         for broker in cycle(sorted(brokers, key=lambda node: node.node_id < self.route.entry)):
+            self.contacted.add(broker.node_id)
             try:
                 await work(broker)
             except (LogClusterError, OSError) as error:
