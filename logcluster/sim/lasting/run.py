@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import warnings
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import asdict
@@ -37,7 +38,9 @@ def run_case(
     run = _Run(CASES[case] if isinstance(case, str) else case, seed, hold_ms)
     world, result = run.world, run.result
     level = logging.INFO if with_trace else logging.CRITICAL
-    with captured(world, level=level, lines_max=None) as log, ExitStack() as stack:
+    with captured(world, level=level, lines_max=None) as log, warnings.catch_warnings(), ExitStack() as stack:
+        # A killed broker is unwound at the end of the world, when it can no longer close its AMQP channels.
+        warnings.filterwarnings("ignore", "coroutine 'Channel._finish' was never awaited")
         if with_invariants:
             invariants = Invariants(world, result.findings.append)
             world.observers.append(invariants)
@@ -94,9 +97,6 @@ class _Run:
         world.timeline.note("repair")
         repair(world)
         await self._recover()
-        for stream in self._streams:
-            stream.process.kill()
-        await world.sleep_ms(POLL_MS)  # a broker cannot close its AMQP channels once the world has ended
         self.result.trace_hash = world.loop.trace_hash()
 
     def _choose_faulty(self) -> list[int]:
