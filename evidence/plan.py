@@ -25,10 +25,12 @@ from evidence import readers
 from evidence.part import SCRATCH, Part, Step
 from fuzz.targets import TARGETS
 from logcluster.sim.ablations import ABLATIONS
+from logcluster.sim.lasting.cases import CASES as LASTING_CASES
 from logcluster.sim.run import PARTS
 
 WORKLOADS: Final = tuple(part.replace("_", "-") for part in PARTS)
 CRASH_SHARDS: Final = 100
+LASTING_SHARDS: Final = 12
 FUZZ_S: Final = 600
 SHORT_FUZZ_S: Final = 30
 SHORT_FUZZ_TARGETS: Final = 6
@@ -165,6 +167,12 @@ def _simulator(seed: int) -> Iterator[Part]:
     for label, names in _shards(ABLATIONS, 3):
         step = _step("logcluster sim ablate --known -o json", *names)
         yield Part(f"ablations/{label}", [step], 5, read=readers.counted("ablations caught", len(names)))
+    for label, names in _shards(LASTING_CASES, LASTING_SHARDS):
+        step, read = (
+            _step(f"logcluster sim lasting --seed {seed} --jobs 1", *names),
+            readers.counted("cases", len(names)),
+        )
+        yield Part(f"lasting/{label}", [step], 3, is_single_core=True, read=read)
     first = seed * 10_000
     for number, workloads in enumerate(_combinations(random.Random(seed)), 1):
         flags = " ".join(f"--{workload}" for workload in workloads)

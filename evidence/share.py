@@ -16,6 +16,7 @@ SHARES: Final = {
     "compiled/unit-*": 3,
     "compiled/cluster-*": 3,
     "crash-points/*": 4,
+    "lasting/*": 12,
     "long/virtual-*": 6,
     "long/cluster-*": 6,
     "chaos/* chaos-secure/*": 6,
