@@ -32,6 +32,7 @@ CAPABILITIES: Final = (
     "delay",
     "bandwidth",
     "reset",
+    "packet-filter",
     "slow-disk",
     "disk-full",
     "io-error",
@@ -177,8 +178,8 @@ class Target(Protocol):
     async def heal_links(self) -> None: ...
 
     # Inside of a broker.
-    async def slow_disk(self, broker_id: int, *, delay_ms: int) -> None:
-        """Every write and sync takes longer; 0 ends it."""
+    async def slow_disk(self, broker_id: int, *, delay_ms: int, syncs_only: bool = False) -> None:
+        """Every write and sync, or only every sync, takes longer; 0 ends it."""
         ...
 
     async def fail_disk(self, broker_id: int, *, operation: DiskOperation, error: str, count: int) -> None:
@@ -215,6 +216,35 @@ class ResizableTarget(Target, Protocol):
 
     async def retire(self, broker_id: int) -> None:
         """Stop a broker for good; it leaves `broker_ids`."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PacketFilter:
+    """A firewall rule between brokers.
+
+    Args:
+        links: the source and the destination of the packets that it stops.
+        lane_only: it stops only packets to the destination's lane port.
+        above_bytes: it stops only larger packets.
+        reject: it answers with a TCP reset instead of dropping silently.
+    """
+
+    links: Sequence[tuple[int, int]]
+    lane_only: bool = False
+    above_bytes: int = 0
+    reject: bool = False
+
+
+class FilteringTarget(Target, Protocol):
+    """A target with the capability "packet-filter"."""
+
+    async def add_filter(self, rule: PacketFilter) -> str:
+        """Install a filter, and return its name."""
+        ...
+
+    async def remove_filter(self, name: str) -> int:
+        """Remove a filter, and return the number of packets that it stopped."""
         ...
 
 

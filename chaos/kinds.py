@@ -10,10 +10,11 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from itertools import permutations
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from chaos.full_disks import fill_disk
-from chaos.interfaces import CLIENTS, SLOW_TARGET_FACTOR, Target
+from chaos.interfaces import CLIENTS, SLOW_TARGET_FACTOR, FaultFailed, FilteringTarget, PacketFilter, Target
 from chaos.object_store.run_store import RunStore, fail_store
 from chaos.operations.moves import move_partitions
 
@@ -201,6 +202,36 @@ async def _isolate(active: ActiveFault) -> str:
     )
 
 
+async def _cut_link(active: ActiveFault) -> str:
+    active.undo.append(active.target.heal_links)
+    for source, destination in permutations(active.brokers, 2):
+        await active.target.cut(source, destination)
+    return "cut off from each other, but not from the other brokers or from clients"
+
+
+async def _firewall(active: ActiveFault) -> str:
+    """With `lane_only`, the connections that the broker opens keep working. Otherwise both directions are filtered."""
+    target, options = cast("FilteringTarget", active.target), active.options
+    inbound = [(other, broker_id) for broker_id in active.brokers for other in active.others(broker_id)]
+    outbound = [(broker_id, other) for other, broker_id in inbound]
+    rule = PacketFilter(
+        links=inbound if options["lane_only"] else inbound + outbound,
+        lane_only=bool(options["lane_only"]),
+        above_bytes=int(options["above_bytes"]),
+        reject=bool(options["reject"]),
+    )
+    name = await target.add_filter(rule)
+
+    async def remove() -> None:
+        if not await target.remove_filter(name):
+            raise FaultFailed("the firewall had no effect: no packet matched")
+
+    active.undo.append(remove)
+    packets = f"packets above {rule.above_bytes} bytes" if rule.above_bytes else "packets"
+    path = "from the other brokers to its lane port" if rule.lane_only else "to and from the other brokers"
+    return f"{packets} {path} are {'rejected' if rule.reject else 'dropped'}"
+
+
 async def _clients_cut(active: ActiveFault) -> str:
     active.undo.append(active.target.heal_links)
     for broker_id in active.brokers:
@@ -259,10 +290,11 @@ async def _resets(active: ActiveFault) -> str:
 
 
 async def _slow_disk(active: ActiveFault) -> str:
+    delay_ms, syncs_only = int(active.options["delay_ms"]), bool(active.options["syncs_only"])
     _each(active, lambda broker_id: active.target.slow_disk(broker_id, delay_ms=0))
     for broker_id in active.brokers:
-        await active.target.slow_disk(broker_id, delay_ms=int(active.options["delay_ms"]))
-    return f"each write and sync takes {active.options['delay_ms']} ms longer"
+        await active.target.slow_disk(broker_id, delay_ms=delay_ms, syncs_only=syncs_only)
+    return f"each {'sync' if syncs_only else 'write and sync'} takes {delay_ms} ms longer"
 
 
 async def _disk_error(active: ActiveFault) -> str:
@@ -363,12 +395,19 @@ KINDS: Final[Mapping[str, Kind]] = {
     "upgrade": Kind("restarted with the current code", "upgrade", _upgrade),
     "downgrade": Kind("restarted with the code of the scenario's release", "upgrade", _downgrade),
     "isolate": Kind("isolated from the other brokers", "cut", _isolate, {"clients": False, "direction": "both"}),
+    "cut-link": Kind("the brokers of the role cannot reach each other", "cut", _cut_link),
+    "firewall": Kind(
+        "packets between the broker and its peers are dropped or rejected",
+        "packet-filter",
+        _firewall,
+        {"lane_only": False, "above_bytes": 0, "reject": False},
+    ),
     "clients-cut": Kind("isolated from all clients", "cut", _clients_cut),
     "majority-ring": Kind("each broker can reach a different majority", "cut", _majority_ring),
     "delay": Kind("messages are delayed", "delay", _delay, {"delay_ms": 80, "jitter_ms": 40}),
     "bandwidth": Kind("bandwidth is limited", "bandwidth", _bandwidth, {"bytes_per_s": 256 << 10}),
     "resets": Kind("connections are reset", "reset", _resets, {"rounds": 5, "pause_s": 0.2}),
-    "slow-disk": Kind("writes and syncs take longer", "slow-disk", _slow_disk, {"delay_ms": 30}),
+    "slow-disk": Kind("writes and syncs take longer", "slow-disk", _slow_disk, {"delay_ms": 30, "syncs_only": False}),
     "io-error": Kind(
         "the next disk operations fail",
         "io-error",

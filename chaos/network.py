@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import ctypes
 import os
+import re
 import shutil
 import subprocess
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from chaos.interfaces import CLIENTS, FaultFailed
+from chaos.interfaces import CLIENTS, FaultFailed, PacketFilter
 
 PREFIX: Final = "10.231.7."
 CLIENTS_ADDRESS: Final = f"{PREFIX}200"
@@ -67,6 +68,7 @@ class NamespaceNetwork:
         self._outside: int | None = None
         self._cuts: set[tuple[int | str, int | str]] = set()
         self._refused: Counter[tuple[int | str, int | str]] = Counter()
+        self._filtered_hosts: dict[str, set[int]] = {}
 
     def namespace(self, host: int | str) -> str:
         """The name of a host's namespace."""
@@ -160,6 +162,31 @@ class NamespaceNetwork:
         if bool(before) != bool(self._refused[link]):  # resets may overlap
             self._change("add" if is_on else "delete", "refused", source, destination)
 
+    def add_filter(self, name: str, rule: PacketFilter, lane_ports: Mapping[int, int]) -> None:
+        """Install a filter at the destination of each link. It has its own table, so filters may overlap."""
+        # Resets must pass, or two hosts that reject each other would see only silence.
+        action = "tcp flags & rst == 0 counter reject with tcp reset" if rule.reject else "counter drop"
+        hosts = self._filtered_hosts[name] = set()
+        for source, destination in rule.links:
+            port = f"tcp dport {lane_ports[destination]}" if rule.lane_only else ""
+            match = f"ip saddr {self._hosts[source]} ip length > {rule.above_bytes} {port}"
+            script = (
+                f"add table inet {name}\n"
+                f"add chain inet {name} input {{ type filter hook input priority 0; }}\n"
+                f"add rule inet {name} input {match} {action}\n"
+            )
+            _run(*self.command(destination, ["nft", "-f", "-"]), text=script)
+            hosts.add(destination)
+
+    def remove_filter(self, name: str) -> int:
+        """Undo `add_filter`, and return the number of packets that the filter stopped."""
+        stopped = 0
+        for host in self._filtered_hosts.pop(name):
+            listing = _run(*self.command(host, ["nft", "list", "table", "inet", name]))
+            stopped += sum(map(int, re.findall(r"counter packets (\d+)", listing)))
+            _run(*self.command(host, ["nft", "delete", "table", "inet", name]))
+        return stopped
+
     def _change(self, verb: str, name: str, source: int | str, destination: int | str) -> None:
         rule = ["nft", verb, "element", "inet", "chaos", name, "{", self._hosts[source], "}"]
         _run(*self.command(destination, rule))
@@ -172,7 +199,8 @@ def _set_namespace(descriptor: int) -> None:
         raise FaultFailed(f"cannot enter a network namespace: {os.strerror(number)}")
 
 
-def _run(*command: str, text: str | None = None) -> None:
+def _run(*command: str, text: str | None = None) -> str:
     done = subprocess.run(command, check=False, capture_output=True, text=True, input=text)
     if done.returncode:
         raise FaultFailed(f"{' '.join(command)}: {done.stderr.strip()}")
+    return done.stdout

@@ -59,7 +59,7 @@ class HurtPorts:
         self.clock = JumpingClock()
         self.clock.offset_ms = at_start.clock_offset_ms
         self.disk = DiskFaults()
-        self.disk.set_delay(at_start.disk_delay_ms)
+        self.disk.set_delay(at_start.disk_delay_ms, syncs_only=at_start.syncs_only)
         self.links = Links(randomness=SystemEntropy().stream("links"))
         self.links.set_rules(links_from_json(at_start.links))
         listeners = config.listeners

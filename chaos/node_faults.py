@@ -2,7 +2,7 @@
 
     set-links    links: [{"peer", "direction", rule...}]   all rules at once; what is not named is clear
     reset-link   peer                                      -> {"connections"}
-    slow-disk    delay_ms
+    slow-disk    delay_ms, syncs_only
     fail-disk    operation, error, count, area             a count of 0 forgets the failures that are due
     set-clock    offset_ms                                 of the wall clock, from the machine's
     status                                                 -> {"now_ms", "links", "disk", "pending_bytes"}
@@ -37,6 +37,7 @@ class FaultsAtStart:
 
     links: Sequence[Mapping[str, Any]] = ()
     disk_delay_ms: int = 0
+    syncs_only: bool = False
     clock_offset_ms: int = 0
 
     def to_text(self) -> str:
@@ -45,6 +46,7 @@ class FaultsAtStart:
                 "links": list(self.links),
                 "disk_delay_ms": self.disk_delay_ms,
                 "clock_offset_ms": self.clock_offset_ms,
+                **({"syncs_only": True} if self.syncs_only else {}),  # unknown to earlier releases
             }
         )
 
@@ -134,10 +136,10 @@ class NodeFaults:
     def _reset_link(self, *, peer: int | str) -> dict[str, Any]:
         return {"connections": self._on_loop(lambda: self._links.reset(peer))}
 
-    def _slow_disk(self, *, delay_ms: int) -> dict[str, Any]:
+    def _slow_disk(self, *, delay_ms: int, syncs_only: bool = False) -> dict[str, Any]:
         if not isinstance(delay_ms, int) or delay_ms < 0:
             raise BadArguments("delay_ms must be a number of milliseconds, 0 or more")
-        self._disk.set_delay(delay_ms)
+        self._disk.set_delay(delay_ms, syncs_only=syncs_only)
         return {}
 
     def _fail_disk(self, *, operation: str, error: str, count: int, area: str = "logs") -> dict[str, Any]:

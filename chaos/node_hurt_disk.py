@@ -51,15 +51,17 @@ class DiskFaults:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._delay_ms = 0
+        self._slowed = SLOW_OPERATIONS
         self._delay_ended = threading.Event()
         self._failures: list[_Failure] = []
         self._met: Counter[str] = Counter()
 
-    def set_delay(self, delay_ms: int) -> None:
-        """Make every write and sync take so much longer from now on; 0 ends it, also for those that wait."""
+    def set_delay(self, delay_ms: int, *, syncs_only: bool = False) -> None:
+        """Delay every write and sync, or only every sync, from now on; 0 ends it, also for those that wait."""
         with self._lock:
             ended, self._delay_ended = self._delay_ended, threading.Event()
             self._delay_ms = delay_ms
+            self._slowed = frozenset({"sync"}) if syncs_only else SLOW_OPERATIONS
         ended.set()
 
     def fail_next(self, operation: DiskOperation, number: int, *, count: int, area: Area = "logs") -> None:
@@ -77,11 +79,12 @@ class DiskFaults:
             OSError: it fails; nothing was done.
         """
         with self._lock:
-            delay_ms, ended = self._delay_ms, self._delay_ended
+            delay_ms = self._delay_ms if operation in self._slowed else 0
+            ended = self._delay_ended
             number = self._take(operation, area)
             if number is not None:
                 self._met[f"failed-{operation}"] += 1
-        if delay_ms and operation in SLOW_OPERATIONS:
+        if delay_ms:
             ended.wait(delay_ms / 1000)
             with self._lock:
                 self._met[f"delayed-{operation}"] += 1

@@ -25,6 +25,7 @@ class RemoteFaults:
     def __init__(self, broker_ids: Iterable[int]) -> None:
         self.links = LinkTable(set(broker_ids))
         self._disk_delays_ms: Counter[int] = Counter()
+        self._syncs_only: dict[int, bool] = {}
         self._clock_offsets_ms: Counter[int] = Counter()
         self._processes: ChaosProcesses | None = None
 
@@ -37,6 +38,7 @@ class RemoteFaults:
         return FaultsAtStart(
             links=self._rules_of(broker_id),
             disk_delay_ms=self._disk_delays_ms[broker_id],
+            syncs_only=self._syncs_only.get(broker_id, False),
             clock_offset_ms=self._clock_offsets_ms[broker_id],
         )
 
@@ -86,12 +88,13 @@ class RemoteFaults:
     async def heal_links(self) -> None:
         await self._bring_links(sorted({ruler_of(*ends)[0] for ends in self.links.heal_all()}))
 
-    async def slow_disk(self, broker_id: int, delay_ms: int) -> None:
+    async def slow_disk(self, broker_id: int, delay_ms: int, *, syncs_only: bool = False) -> None:
         if delay_ms:
             self.check_not_paused(broker_id)
         self._disk_delays_ms[broker_id] = delay_ms
+        self._syncs_only[broker_id] = syncs_only
         if self._is_awake(broker_id):
-            await self.ask(broker_id, "slow-disk", delay_ms=delay_ms)
+            await self._send_disk_delay(broker_id)
 
     async def jump_clock(self, broker_id: int, by_ms: int) -> None:
         offset_ms = self._clock_offsets_ms[broker_id] + by_ms
@@ -104,8 +107,12 @@ class RemoteFaults:
     async def bring_up_to_date(self, broker_id: int) -> None:
         """Tell everything to a broker that could not hear for a while."""
         await self._bring_links([broker_id])
-        await self.ask(broker_id, "slow-disk", delay_ms=self._disk_delays_ms[broker_id])
+        await self._send_disk_delay(broker_id)
         await self.ask(broker_id, "set-clock", offset_ms=self._clock_offsets_ms[broker_id])
+
+    async def _send_disk_delay(self, broker_id: int) -> None:
+        scope = {"syncs_only": True} if self._syncs_only.get(broker_id) else {}  # unknown to earlier releases
+        await self.ask(broker_id, "slow-disk", delay_ms=self._disk_delays_ms[broker_id], **scope)
 
     async def _bring_links(self, broker_ids: Iterable[int]) -> None:
         """To those that are awake; others learn of it when they resume or start."""

@@ -81,6 +81,11 @@ def _not_controller(state: ClusterState, rng: random.Random) -> list[int]:
     return [rng.choice(others)] if others else []
 
 
+def _not_controller_pair(state: ClusterState, rng: random.Random) -> list[int]:
+    others = [broker_id for broker_id in state.running if broker_id != state.controller_id]
+    return sorted(rng.sample(others, 2)) if len(others) >= 2 else []
+
+
 def _coordinator(state: ClusterState, rng: random.Random) -> list[int]:
     return [state.coordinators[rng.choice(sorted(state.coordinators))]] if state.coordinators else []
 
@@ -138,6 +143,7 @@ ROLES: Final[Mapping[str, Bind]] = {
     "follower": _follower,
     "controller": _controller,
     "not-controller": _not_controller,
+    "not-controller-pair": _not_controller_pair,
     "coordinator": _coordinator,
     "amqp-leader": partial(_leader_among, AMQP_TOPIC_PREFIX),
     "sqs-leader": partial(_leader_among, SQS_TOPIC_PREFIX),
@@ -156,6 +162,7 @@ MEANINGS: Final[Mapping[str, str]] = {
     "follower": "an in-sync follower of a random partition",
     "controller": "the active controller",
     "not-controller": "a broker that is not the active controller",
+    "not-controller-pair": "two brokers, neither of which is the active controller",
     "coordinator": "the coordinator of a group that the run's clients use",
     "amqp-leader": "the leader of a queue that the AMQP workloads consume from",
     "sqs-leader": "the leader of a queue of the SQS workloads",

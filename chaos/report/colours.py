@@ -14,6 +14,8 @@ _COLOURS: Final = {
     "wipe": "#43307a",
     "pause": "#1f6fb2",
     "isolate": "#0b7a75",
+    "cut-link": "#1d8a6b",
+    "firewall": "#0f6478",
     "clients-cut": "#3a9d8f",
     "majority-ring": "#14605c",
     "delay": "#8a6d1f",

@@ -23,6 +23,7 @@ DAMAGE_WAIT_S: Final = 6.0
 """How long to wait for a batch below a recovery point; brokers move those every 5 s."""
 DAMAGE_POLL_S: Final = 0.1
 STORE_ON_LOOPBACK: Final = "the object store listens only on loopback; use --target processes"
+NO_PACKET_FILTER: Final = "packet filters need network namespaces; use --target netns"
 FILLER_FILE: Final = "other-program"
 _CAP_SYS_ADMIN: Final = 21
 

@@ -19,7 +19,7 @@ from chaos.container_links import ContainerLinks, why_no_cuts
 from chaos.engine import BrokerContainer, Engine, default_image, why_no_engine
 from chaos.interfaces import CAPABILITIES, CLIENTS, Capability, ClusterOptions, DiskOperation, FaultFailed, RunFiles
 from chaos.node_link_table import End
-from chaos.targets.base import STORE_ON_LOOPBACK, capabilities, empty, flip_bit
+from chaos.targets.base import NO_PACKET_FILTER, STORE_ON_LOOPBACK, capabilities, empty, flip_bit
 from logcluster.config import environment_variables
 from logcluster.devcluster.layout import machine_name
 from logcluster.devcluster.probe import readiness_at
@@ -59,6 +59,7 @@ class ContainerTarget:
         inside = ("power-loss", "slow-disk", "io-error", "clock-jump", "disk-full", "ablation", "old-disk")
         unsupported = {**dict.fromkeys(inside, _INSIDE), **dict.fromkeys(("delay", "bandwidth"), _NETEM)}
         unsupported["object-store"] = STORE_ON_LOOPBACK
+        unsupported["packet-filter"] = NO_PACKET_FILTER
         unsupported["upgrade"] = _ONE_IMAGE
         unsupported["resize"] = "the number of containers is fixed; use processes or netns"
         if why := why_no_cuts():
@@ -283,7 +284,7 @@ class ContainerTarget:
 
     # -- inside of a broker -----------------------------------------------------------------------------------------
 
-    async def slow_disk(self, broker_id: int, *, delay_ms: int) -> None:
+    async def slow_disk(self, broker_id: int, *, delay_ms: int, syncs_only: bool = False) -> None:
         raise FaultFailed(_INSIDE)
 
     async def fail_disk(self, broker_id: int, *, operation: DiskOperation, error: str, count: int) -> None:

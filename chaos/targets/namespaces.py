@@ -15,7 +15,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from chaos.interfaces import CLIENTS, Capability, ClusterOptions
+from chaos.interfaces import CLIENTS, Capability, ClusterOptions, PacketFilter
 from chaos.network import PREFIX, NamespaceNetwork, why_no_namespaces
 from chaos.node_link_table import End
 from chaos.node_links import PREFIX_VARIABLE, address_of
@@ -28,7 +28,7 @@ from logcluster.devcluster.probe import PROBE_TIMEOUT_MS, Readiness, readiness
 RESET_S: Final = 0.2
 """How long a reset link answers with resets."""
 _numbers = count(1)
-_KERNEL: Final = ("cut", "cut-one-way", "reset")
+_KERNEL: Final = ("cut", "cut-one-way", "reset", "packet-filter")
 
 
 class NamespaceProcesses(ChaosProcesses):
@@ -61,7 +61,7 @@ class NamespaceProcesses(ChaosProcesses):
 
 
 class NamespaceTarget(ProcessTarget):
-    """Implements `chaos.interfaces.Target`; needs root on Linux."""
+    """Implements `chaos.interfaces.FilteringTarget`; needs root on Linux."""
 
     name = "netns"
 
@@ -75,8 +75,9 @@ class NamespaceTarget(ProcessTarget):
         if why:
             return capabilities({item.name: why for item in known})
         notes = {item.name: item.reason for item in known if item.is_supported and item.name not in _KERNEL}
+        unsupported = {item.name: item.reason for item in known if not item.is_supported and item.name not in _KERNEL}
         return capabilities(
-            {item.name: item.reason for item in known if not item.is_supported} | {"object-store": STORE_ON_LOOPBACK},
+            unsupported | {"object-store": STORE_ON_LOOPBACK},
             {**notes, **dict.fromkeys(_KERNEL, "injected by the kernel, between the hosts")},
         )
 
@@ -117,6 +118,15 @@ class NamespaceTarget(ProcessTarget):
         self._hosts.refuse(source, destination, is_on=True)
         await asyncio.sleep(RESET_S)
         self._hosts.refuse(source, destination, is_on=False)
+
+    async def add_filter(self, rule: PacketFilter) -> str:
+        name = f"filter{next(_numbers)}"
+        lane_ports = {broker_id: self._plan(broker_id).ports.lane for broker_id in self.broker_ids}
+        self._hosts.add_filter(name, rule, lane_ports)
+        return name
+
+    async def remove_filter(self, name: str) -> int:
+        return self._hosts.remove_filter(name)
 
     async def heal_link(self, source: End, destination: End) -> None:
         self._hosts.heal(source, destination)

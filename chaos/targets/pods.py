@@ -21,7 +21,7 @@ from typing import Any, Final
 from chaos.interfaces import CAPABILITIES, Capability, ClusterOptions, DiskOperation, FaultFailed, RunFiles
 from chaos.kubectl import Pods, exit_code, is_ready, namespace, running_container, statefulset, why_no_pods
 from chaos.node_link_table import End
-from chaos.targets.base import STORE_ON_LOOPBACK, capabilities
+from chaos.targets.base import NO_PACKET_FILTER, STORE_ON_LOOPBACK, capabilities
 
 READY_TIMEOUT_S: Final = 300.0
 POLL_S: Final = 0.5
@@ -58,6 +58,7 @@ class PodTarget:
         links = ("cut", "cut-one-way", "delay", "bandwidth", "reset")
         unsupported = {name: _LINKS if name in links else _INSIDE for name in CAPABILITIES if name not in POSSIBLE}
         unsupported["object-store"] = STORE_ON_LOOPBACK
+        unsupported["packet-filter"] = NO_PACKET_FILTER
         return capabilities({**unsupported, "pause": _PAUSE}, {"kill": "every second kill also replaces the pod"})
 
     # -- life -------------------------------------------------------------------------------------------------------
@@ -266,7 +267,7 @@ class PodTarget:
 
     # -- inside of a broker -----------------------------------------------------------------------------------------
 
-    async def slow_disk(self, broker_id: int, *, delay_ms: int) -> None:
+    async def slow_disk(self, broker_id: int, *, delay_ms: int, syncs_only: bool = False) -> None:
         raise FaultFailed(_INSIDE)
 
     async def fail_disk(self, broker_id: int, *, operation: DiskOperation, error: str, count: int) -> None:

@@ -32,6 +32,7 @@ from chaos.object_store import why_no_seaweedfs
 from chaos.releases import for_release, take_release, why_no_release
 from chaos.targets.base import (
     FILLER_FILE,
+    NO_PACKET_FILTER,
     SmallFilesystems,
     capabilities,
     empty,
@@ -87,6 +88,7 @@ class ProcessTarget:
             why = "needs Linux: all of 127.0.0.0/8, /proc, and processes that exit with their parent"
             return capabilities(dict.fromkeys(CAPABILITIES, why))
         unsupported = {"disk-full": why_no_mounts(), "upgrade": why_no_release(), "object-store": why_no_seaweedfs()}
+        unsupported["packet-filter"] = NO_PACKET_FILTER
         return capabilities({name: why for name, why in unsupported.items() if why}, _NOTES)
 
     # -- life -------------------------------------------------------------------------------------------------------
@@ -356,8 +358,8 @@ class ProcessTarget:
 
     # -- inside of a broker -----------------------------------------------------------------------------------------
 
-    async def slow_disk(self, broker_id: int, *, delay_ms: int) -> None:
-        await self._faults.slow_disk(broker_id, delay_ms)
+    async def slow_disk(self, broker_id: int, *, delay_ms: int, syncs_only: bool = False) -> None:
+        await self._faults.slow_disk(broker_id, delay_ms, syncs_only=syncs_only)
 
     async def fail_disk(
         self, broker_id: int, *, operation: DiskOperation, error: str, count: int, area: Area = "logs"

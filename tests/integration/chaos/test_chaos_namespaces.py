@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
+import socket
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from chaos.interfaces import CLIENTS, ClusterOptions
-from chaos.network import why_no_namespaces
+from chaos.interfaces import CLIENTS, ClusterOptions, PacketFilter
+from chaos.network import PREFIX, NamespaceNetwork, why_no_namespaces
 from chaos.targets.namespaces import NamespaceTarget
 from logcluster.client.client import Client, connect
 
@@ -71,6 +73,51 @@ async def test_a_cut_has_a_direction(target: NamespaceTarget) -> None:
     assert reaches(target, 0, 1)
     await target.reset(CLIENTS, 2)
     assert reaches(target, CLIENTS, 2)
+
+
+def transfer(network: NamespaceNetwork, source: int | str, port: int, size_bytes: int) -> str:
+    """Send data to a new listener on host 1, and say what happened to it."""
+    address = (f"{PREFIX}2", port)
+    with network.inside(1):
+        server = socket.create_server(address)
+    with network.inside(source):
+        client = socket.socket()
+    with server, client:
+        client.settimeout(0.5)
+        try:
+            client.connect(address)
+            client.sendall(bytes(size_bytes))
+            with server.accept()[0] as accepted:
+                accepted.settimeout(0.5)
+                accepted.recv(1)
+        except TimeoutError:
+            return "dropped"
+        except ConnectionRefusedError:
+            return "rejected"
+    return "ok"
+
+
+@pytest.mark.parametrize(
+    ("rule", "expected"),
+    [
+        (PacketFilter(links=[(0, 1)], lane_only=True), ["dropped", "ok", "ok"]),
+        (PacketFilter(links=[(0, 1)], lane_only=True, reject=True), ["rejected", "ok", "ok"]),
+        (PacketFilter(links=[(0, 1), (1, 0)], reject=True), ["rejected"] * 3),
+        (PacketFilter(links=[(0, 1), (1, 0)], above_bytes=1_400), ["ok", "ok", "dropped"]),
+    ],
+)
+def test_a_filter_stops_only_matching_packets(rule: PacketFilter, expected: list[str]) -> None:
+    lane, other = 7000, 7001
+    network = NamespaceNetwork(f"chaos{os.getpid()}f", [0, 1])
+    network.create()
+    try:
+        network.add_filter("filter1", rule, {0: lane, 1: lane})
+        assert [transfer(network, 0, *sent) for sent in [(lane, 10), (other, 10), (other, 2_000)]] == expected
+        assert transfer(network, CLIENTS, lane, 2_000) == "ok"
+        assert network.remove_filter("filter1") > 0
+        assert transfer(network, 0, lane, 2_000) == "ok"
+    finally:
+        network.remove()
 
 
 async def test_nothing_is_left(tmp_path: Path) -> None:

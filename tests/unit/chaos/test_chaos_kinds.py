@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -109,6 +109,28 @@ async def test_every_kind_is_undone(kind: str) -> None:
     assert not slowed or slowed[-1] == 0
     jumps = [options["by_ms"] for name, _, options in target.calls if name == "jump_clock"]
     assert sum(jumps) == 0
+
+
+async def test_a_cut_link_between_non_controllers_spares_the_controller() -> None:
+    target = FakeTarget()
+    state = ClusterState(broker_ids=[0, 1, 2], running=[0, 1, 2], controller_id=1)
+    await strike("cut-link", ROLES["not-controller-pair"](state, random.Random(1)), target)
+    assert target.cuts == {(0, 2), (2, 0)}
+
+
+@pytest.mark.parametrize(("lane_only", "outbound"), [(True, []), (False, [(1, 0), (1, 2)])])
+async def test_only_a_port_firewall_spares_outbound_links(lane_only: bool, outbound: list[tuple[int, int]]) -> None:
+    target = FakeTarget()
+    await strike("firewall", [1], target, lane_only=lane_only)
+    assert target.named("add_filter")[0][0].links == [(0, 1), (2, 1), *outbound]
+
+
+async def test_a_firewall_that_stopped_no_packet_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    target = FakeTarget()
+    monkeypatch.setattr(target, "remove_filter", AsyncMock(return_value=0))
+    made = await strike("firewall", [1], target)
+    with pytest.raises(FaultFailed, match="no effect"):
+        await made.undo[0]()
 
 
 async def test_a_voter_that_lost_its_disk_is_started_and_then_replaced_by_the_command() -> None:

@@ -73,6 +73,13 @@ def test_writes_and_syncs_are_slow_and_reads_are_not(faults: DiskFaults, file: F
     assert time.monotonic() - began < 0.03
 
 
+def test_a_delay_can_be_limited_to_syncs(faults: DiskFaults, file: File) -> None:
+    faults.set_delay(1, syncs_only=True)
+    file.write_at(0, b"abc")
+    file.sync()
+    assert faults.describe() == {"delayed-sync": 1, "due": 0}
+
+
 def test_ending_the_delay_frees_who_waits(faults: DiskFaults, file: File) -> None:
     faults.set_delay(60_000)
     thread = threading.Thread(target=file.sync)
