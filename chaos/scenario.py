@@ -139,6 +139,9 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     Args:
         gap_s_max: how long writes to a partition may stop, p99 over the faults that stopped them.
         gap_s_max_of: the same for some kinds of faults, by kind.
+        pause_s_max: how long a client may go without an acknowledgement from a partition or queue while a fault
+            lasts; see `chaos.report.pauses`.
+        keeps_leaders: no leader or leader epoch may change once the first fault has begun.
         availability_percent_min: seconds in which every probe of a partition was acknowledged in time.
         faults_min: how many faults of a kind must have been injected.
         memory_growth_mib_max: how much the brokers' memory may grow; see `chaos.report.memory`.
@@ -146,6 +149,8 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     gap_s_max: float = 0.0
     gap_s_max_of: dict[str, float] = {}
+    pause_s_max: float = 0.0
+    keeps_leaders: bool = False
     availability_percent_min: float = 0.0
     acked_records_min: int = 1
     faults_min: dict[str, int] = {}
@@ -250,6 +255,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             "disk-full": bool(self.disk_mib_max),
             "object-store": self.object_store,
             "resize": bool(self.operations),
+            "packet-filter": "packet-filter" in self.capabilities(),
         }
         return {name for name, is_wanted in wanted.items() if is_wanted}
 

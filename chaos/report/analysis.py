@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from chaos.report.cluster import Fault, PartitionHistory, PartitionStates
 from chaos.report.gaps import Gap, GapBounds, KindFigures, figures_by_kind, find_gaps, percentile
 from chaos.report.operations import Operation, Operations
+from chaos.report.pauses import Pause, find_pauses
 
 SECOND_NS = 1_000_000_000
 PROBE_NS_MAX = SECOND_NS
@@ -109,6 +110,8 @@ class Figures:
     """Per bucket: size of in-sync replicas (0: no leader) -> how many partitions had it, on the average of its time."""
     leader_changes: int
     controller_changes: int
+    pauses: list[Pause]
+    """Longest first; empty unless the load is steady."""
 
     @property
     def availabilities(self) -> list[float]:
@@ -139,6 +142,7 @@ def analyse(
     begin_ns: int | None = None,
     end_ns: int | None = None,
     gap_bounds: GapBounds | None = None,
+    is_load_steady: bool = False,
 ) -> Figures:
     """All figures; beginning and end default to those of the history, and never cut it off."""
     first_ns, last_ns = operations.first_ns or 0, operations.last_ns or 0
@@ -163,6 +167,7 @@ def analyse(
         replica_counts=_replica_counts(states, scale),
         leader_changes=sum(len(part.leader_changes_ns) for part in states.partitions.values()),
         controller_changes=states.controller_changes,
+        pauses=find_pauses(operations.items, faults, end_ns) if is_load_steady else [],
     )
 
 

@@ -61,6 +61,7 @@ def facts_of(record: Record, figures: Figures) -> dict[str, Any]:
         ],
         "gaps_by_kind": [{**dataclasses.asdict(line), "is_met": line.is_met} for line in figures.kinds],
         "longest_gap_ms": None if longest is None else longest.length_ms,
+        "pauses": [dataclasses.asdict(pause) for pause in figures.pauses],
         "leader_changes": figures.leader_changes,
         "controller_changes": figures.controller_changes,
         "is_drained": figures.is_drained,
@@ -70,6 +71,7 @@ def facts_of(record: Record, figures: Figures) -> dict[str, Any]:
 def headline(facts: Mapping[str, Any]) -> dict[str, int | str | None]:
     """The few for a terminal: `faults`, `acked_writes`, `availability` of the worst partition, `longest_gap_ms`,
     and for each kind of fault that stopped writes `gap_p99_ms_KIND`, over faults with the longest gap of each.
+    With pauses, also `longest_pause_ms`, and the same for writes and for queues alone.
     """
     told: dict[str, int | str | None] = {
         "faults": sum(facts["faults"]["done"].values()),
@@ -77,6 +79,9 @@ def headline(facts: Mapping[str, Any]) -> dict[str, int | str | None]:
         "availability": percent(facts["availability"]["worst"]),
         "longest_gap_ms": facts["longest_gap_ms"],
     }
+    for pause in facts["pauses"]:  # longest first
+        told.setdefault("longest_pause_ms", pause["length_ms"])
+        told.setdefault(f"longest_{pause['activity']}_pause_ms", pause["length_ms"])
     if memory := facts.get("memory"):
         told["kills"] = facts["faults"]["done"].get("kill", 0)
         told["moves"] = facts["faults"]["done"].get("move", 0)

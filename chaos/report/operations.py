@@ -40,6 +40,8 @@ class Operation(NamedTuple):
     records: int
     is_weak: bool
     """Asked for no acknowledgement (acks=0), so that its success says nothing about a partition."""
+    settled: tuple[str, ...] = ()
+    """The partitions of the queue records that it settles."""
 
     @property
     def is_probe(self) -> bool:
@@ -109,6 +111,7 @@ def _operation(begun: tuple[Event, tuple[str, ...]], end_ns: int, outcome: Outco
         outcome,
         records,
         invoke.meta.get("acks") == 0,
+        tuple(map(intern, invoke.value)) if invoke.f == "settle" and isinstance(invoke.value, dict) else (),
     )
 
 

@@ -32,11 +32,13 @@ class Bounds:
     acked_records_min: int = 1
     faults_min: Mapping[str, int] = field(default_factory=dict)
     memory_growth_mib_max: int = 0
+    pause_ms_max: int | None = None
+    keeps_leaders: bool = False
 
     @classmethod
     def parse(cls, raw: Mapping[str, Any]) -> Bounds:
         """From `gap_s_max`, `gap_s_max_of` (kind of fault -> seconds), `availability_percent_min`,
-        `acked_records_min`, `faults_min` and `memory_growth_mib_max`; 0 stands for no bound.
+        `acked_records_min`, `faults_min`, `memory_growth_mib_max`, `pause_s_max` and `keeps_leaders`; 0 is no bound.
         """
         gap_ms = _milliseconds(raw.get("gap_s_max"))
         of_kind = {str(kind): _milliseconds(bound) for kind, bound in _mapping(raw.get("gap_s_max_of")).items()}
@@ -48,6 +50,8 @@ class Bounds:
             1 if acked is None else acked,
             {kind: _integer(count) or 0 for kind, count in _mapping(raw.get("faults_min")).items()},
             _integer(raw.get("memory_growth_mib_max")) or 0,
+            _milliseconds(raw.get("pause_s_max")),
+            bool(raw.get("keeps_leaders")),
         )
 
 

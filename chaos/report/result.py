@@ -19,6 +19,7 @@ result.json (format 1; keys are only ever added):
     gaps         [{partition, begin_ms, length_ms, is_open, kind, faults}]; begin_ms since the run began
     gaps_by_kind [{kind, faults, stopping, gaps, p50_ms, p99_ms, max_ms, worst_p50_ms, worst_p99_ms, bound_ms, is_met}]
     longest_gap_ms, leader_changes, controller_changes, is_drained, plots
+    pauses       [{client, activity, partition, length_ms}], longest first; only with the bound `pause_s_max`
     memory       [{subject, is_one_process, early_mib, late_mib}]; see `chaos.report.memory`
     queues       {group: {jobs, deliveries, accepted, rejected, failed, given_up}}: how many jobs had which end
     messages     {queue: {confirmed, resent, received, deliveries, redelivered}}: of AMQP or SQS; for MQTT,
@@ -109,6 +110,7 @@ def write_report(
         begin_ns=run.begin_ns,
         end_ns=run.end_ns,
         gap_bounds=run.bounds.gaps,
+        is_load_steady=run.bounds.pause_ms_max is not None,
     )
     counts = _counts(found, anomalies)
     verdict, reasons = judge(record, figures, counts)
@@ -154,7 +156,7 @@ def judge(record: Record, figures: Figures, counts: Mapping[str, int]) -> tuple[
             *named,
         ]
     doubts = [*_doubts(record, figures), *_missing_evidence(record)]
-    missed = [*_missed_bounds(record.run.bounds, figures), *_memory_growth(record)]
+    missed = [*_missed_bounds(record.run.bounds, figures), *_memory_growth(record), *_leader_changes(record)]
     verdict: Verdict = "anomalies" if counts else "invalid" if doubts else "bounds" if missed else "passed"
     return verdict, [*named, *doubts, *missed]
 
@@ -185,6 +187,21 @@ def _missing_evidence(record: Record) -> Iterator[str]:
             yield f"{plural(done.get(kind, 0), 'fault')} of the kind {kind}, but a valid run needs at least {count_min}"
     if bounds.memory_growth_mib_max and not any(trend.is_one_process for trend in record.memory):
         yield "the scenario has a memory bound, but no broker process was measured for long enough"
+    if bounds.keeps_leaders and not record.states.partitions:
+        yield "the scenario forbids leader changes, but no leaders were observed"
+
+
+def _leader_changes(record: Record) -> Iterator[str]:
+    if not record.run.bounds.keeps_leaders:
+        return
+    since_ns = min((fault.begin_ns for fault in record.faults), default=0)
+    changed = [
+        key
+        for key, history in record.states.partitions.items()
+        if any(t_ns >= since_ns for t_ns in history.leader_changes_ns)
+    ]
+    if changed:
+        yield f"the leader epoch of {plural(len(changed), 'partition')} changed: {', '.join(changed)}"
 
 
 def _memory_growth(record: Record) -> Iterator[str]:
@@ -206,6 +223,12 @@ def _missed_bounds(bounds: Bounds, figures: Figures) -> Iterator[str]:
                 f"{len(below)} of {plural(len(probed), 'partition')} were available for less than "
                 f"{percent(bounds.availability_min)} of seconds, worst {key} with {percent(rate)}"
             )
+    if bounds.pause_ms_max is not None and figures.pauses and figures.pauses[0].length_ms > bounds.pause_ms_max:
+        pause = figures.pauses[0]
+        yield (
+            f"{pause.client} had no {pause.activity} acknowledgement from {pause.partition} for "
+            f"{milliseconds(pause.length_ms)} while a fault lasted, more than {milliseconds(bounds.pause_ms_max)}"
+        )
     for line in figures.kinds:
         if line.is_met is False:
             yield (
@@ -224,6 +247,8 @@ def _bounds_of(given: object) -> Bounds:
         "acked_records_min",
         "faults_min",
         "memory_growth_mib_max",
+        "pause_s_max",
+        "keeps_leaders",
     )
     return Bounds.parse({name: getattr(given, name, None) for name in names})
 

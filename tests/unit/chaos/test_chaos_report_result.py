@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from report_fixture import Fixture, fault_lines, make_fixture, run_facts, write_lines
+from report_fixture import BEGIN_NS, SECOND, Fixture, fault_lines, make_fixture, run_facts, write_lines
 
 from chaos.interfaces import RunFiles
 from chaos.report import write_index, write_report
@@ -52,6 +52,23 @@ class TestVerdict:
     def test_an_anomaly_fails_with_exact_counts(self, fixture: Fixture, tmp_path: Path) -> None:
         result = write_report(fixture.write(tmp_path), check(fixture.events), bounds=LOOSE)
         assert (result.status, result.verdict, result.anomalies) == (1, "anomalies", {"lost-write": 1})
+
+    @pytest.mark.parametrize(("bound_s", "verdict"), [(3, "bounds"), (4, "passed")])
+    def test_pauses_are_bounded(self, fixture: Fixture, tmp_path: Path, bound_s: int, verdict: str) -> None:
+        result = write_report(fixture.write(tmp_path), [], bounds={"pause_s_max": bound_s})
+        assert (result.verdict, result.figures["longest_pause_ms"]) == (verdict, 3205)
+
+    @pytest.mark.parametrize(("changed_s", "verdict"), [(4, "passed"), (6, "bounds")])
+    def test_epochs_count_from_the_first_fault(
+        self, short: Fixture, tmp_path: Path, changed_s: int, verdict: str
+    ) -> None:
+        files = short.write(tmp_path)
+        states = [
+            {"t_ns": BEGIN_NS + at_s * SECOND, "partitions": {"orders-0": {"leader": 1, "epoch": epoch, "isr": [1]}}}
+            for epoch, at_s in enumerate([0, changed_s])
+        ]
+        write_lines(files.states, states)
+        assert write_report(files, [], bounds={"keeps_leaders": True}).verdict == verdict
 
     def test_a_tolerated_anomaly_passes(self, fixture: Fixture, tmp_path: Path) -> None:
         report = check(fixture.events, CheckOptions(tolerated=frozenset({"lost-write"})))
