@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final, NamedTuple
 
+from chaos.lasting import lasting_scenarios
 from chaos.scenario import Bounds, Clients, Fault, Scenario, Topic
 
 DURATION_S: Final = 14.0
@@ -211,7 +212,7 @@ SETS: Final[Mapping[str, tuple[str, ...]]] = {
 
 @cache
 def generated() -> Mapping[str, Scenario]:
-    """Every scenario of the matrix, by name."""
+    """Every scenario of the matrix and of `chaos.lasting`, by name."""
     found: dict[str, Scenario] = {}
     for load_name, load in LOADS.items():
         for trouble_name in SETS[load.faults]:
@@ -228,4 +229,4 @@ def generated() -> Mapping[str, Scenario]:
                 tags=["matrix"],
                 **dict(trouble.extra),
             )
-    return found
+    return found | lasting_scenarios()
