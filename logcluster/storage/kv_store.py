@@ -122,9 +122,6 @@ class RocksKeyValueStore:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._synced = rocksdict.WriteOptions()
-        self._synced.sync = True
-        self._unsynced = rocksdict.WriteOptions()
         self._database: rocksdict.Rdict | None = None
         with ExitStack() as on_failure:
             try:
@@ -190,10 +187,9 @@ class RocksKeyValueStore:
             if sync:
                 self._mark.write(self._synced_sequence)
             if batch.operations:
-                database.write(_raw_batch(batch), self._synced if sync else self._unsynced)
-            elif sync:
-                database.flush_wal(True)
+                database.write(_raw_batch(batch))
             if sync:
+                database.flush_wal(True)  # a synced `write` would hold the GIL, so a slow disk would stop the node
                 self._synced_sequence = database.latest_sequence_number()
         except Exception as error:
             raise StorageFailure("the key-value store cannot be written", directory=self._directory) from error

@@ -6,6 +6,7 @@ import random
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -175,3 +176,12 @@ def test_planned_failure_leaves_the_store_unchanged_after_a_crash() -> None:
         store.write(batch_of(a=b"2"), sync=True)
     store.crash()
     assert store.get(b"a") == b"1"
+
+
+def test_a_write_is_synced_by_the_call_that_releases_the_gil(tmp_path):
+    store, batch = RocksKeyValueStore(tmp_path), Batch()
+    store._database = database = mock.Mock(wraps=store._database)
+    batch.put(b"key", b"value")
+    store.write(batch, sync=True)
+    store.close()
+    assert database.mock_calls[:2] == [mock.call.write(mock.ANY), mock.call.flush_wal(True)]
