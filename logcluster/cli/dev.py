@@ -181,7 +181,7 @@ async def add(
     --set options of the last `dev up`. It has no replicas until you create topics or run `cluster rebalance`. It can
     take over the vote of a node that is decommissioned. A local cluster has at most 32 brokers.
     """
-    from logcluster.devcluster.cluster import READY_TIMEOUT_MS
+    from logcluster.devcluster.cluster import start_timeout_ms
     from logcluster.devcluster.growth import add_brokers
 
     with _loaded(data) as cluster:
@@ -195,7 +195,7 @@ async def add(
             first_id=first_id,
             is_gateway=gateway,
             overrides=overrides or [],
-            timeout_ms=settings.timeout_ms if settings.has_timeout else READY_TIMEOUT_MS,
+            timeout_ms=settings.timeout_ms if settings.has_timeout else start_timeout_ms(),
         )
     warn_of_taken_ports(cluster)
     rows = [row for row in await _status_rows(cluster) if row["broker_id"] in added]
@@ -268,7 +268,7 @@ async def _start_all(
     detach: bool,
 ) -> dict[int, str]:
     """Start the nodes and applications. Returns the change of the voters that each node still waits for, if any."""
-    from logcluster.devcluster.cluster import READY_TIMEOUT_MS
+    from logcluster.devcluster.cluster import start_timeout_ms
 
     await cluster.stop_applications()  # those of a run whose brokers were all killed
     processes, cluster.overrides = cluster.processes, overrides
@@ -286,7 +286,7 @@ async def _start_all(
         def is_stopping() -> bool:
             return stop_requested.is_set()
 
-        timeout_ms = settings.timeout_ms if settings.has_timeout else READY_TIMEOUT_MS
+        timeout_ms = settings.timeout_ms if settings.has_timeout else start_timeout_ms()
         # Changing the voters takes a running cluster, so a node that waits for that must not fail the start.
         probes = await processes.wait_ready(
             timeout_ms=timeout_ms, on_ready=on_ready, is_stopping=is_stopping, needs_votes=False

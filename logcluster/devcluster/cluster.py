@@ -6,6 +6,7 @@ from the operating system. Only the readiness probe contacts the nodes.
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import subprocess
@@ -354,3 +355,9 @@ def check_ports(plans: Sequence[NodePlan]) -> None:
             hint="choose other ports with --port, or stop that process",
             ports=names,
         )
+
+
+def start_timeout_ms() -> int:
+    """How long to wait for a start: up to ten times longer on a machine whose cores are shared by many processes."""
+    load_per_core = os.getloadavg()[0] / (os.cpu_count() or 1)
+    return int(READY_TIMEOUT_MS * min(max(1, load_per_core), 10))
