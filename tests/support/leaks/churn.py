@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from unittest import mock
 
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.internal_topics import is_internal
 from logcluster.record.control import ControlType, read_marker
 from logcluster.sim.event_loop import CURRENT_PROCESS
@@ -78,8 +79,9 @@ def _is_simulator(module):
 
 
 def _is_foreign(kind):
-    """The keys of the stores are counted separately. The flusher's last flush has a copy of a log's leader epochs."""
-    return _is_simulator(kind.__module__) or kind in (MemoryKeyValueStore, PendingFlush)
+    """The keys of the stores are counted separately. A compacted log keeps one leader epoch per election, and the
+    flusher's last flush has a copy of them."""
+    return _is_simulator(kind.__module__) or kind in (MemoryKeyValueStore, LeaderEpochHistory, PendingFlush)
 
 
 def _variation(name):
