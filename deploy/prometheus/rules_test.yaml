@@ -396,6 +396,28 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'logcluster_broker_impaired{instance="a", broker_id="1", evidence="its disk is slow or hangs"}', values: "1x20"}
+      - {series: 'logcluster_broker_impaired{instance="b", broker_id="1", evidence="its disk is slow or hangs"}', values: "1x20"}
+      - {series: 'logcluster_disk_slow_seconds{instance="b"}', values: "5+60x20"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: LogClusterBrokerImpaired, exp_alerts: []}
+      - eval_time: 2m
+        alertname: LogClusterBrokerImpaired
+        exp_alerts:
+          - exp_labels: {severity: warning, broker_id: "1", evidence: its disk is slow or hangs}
+            exp_annotations:
+              summary: "Broker 1 is impaired: its disk is slow or hangs"
+              runbook: docs/reference/runbooks.md#logclusterbrokerimpaired
+      - eval_time: 12m
+        alertname: LogClusterFlushSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b}
+            exp_annotations:
+              summary: "The p99 fsync latency on b is above 1 s"
+              runbook: docs/reference/runbooks.md#logclusterflushslow
+
+  - interval: 1m
+    input_series:
       - {series: 'logcluster_tiering_problems{instance="a", kind="write"}', values: "0x2 2x20"}
       - {series: 'logcluster_tiering_problems{instance="b", kind="read"}', values: "0x2 1x5 0x20"}
       - {series: 'logcluster_tiering_problems{instance="b", kind="unshared"}', values: "1x25"}

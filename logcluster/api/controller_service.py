@@ -153,6 +153,9 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
         try:
             async with TaskScope(f"session-{first.broker_id}") as scope:
                 scope.spawn(self._listen(feed, request_iterator), name="heartbeats")
+                response = _session_response(await feed.next_update())
+                response.padding = first.padding
+                yield response
                 while True:
                     yield _session_response(await feed.next_update())
         finally:

@@ -49,7 +49,9 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
         node_status: Callable[[], pb.GetNodeStatusResponse],
         turns: LoopBudget | None = None,
         time_ms: Callable[[], int] = lambda: 0,
+        is_stale: Callable[[], bool] = bool,
     ) -> None:
+        self._is_stale = is_stale
         self._time_ms = time_ms
         self._loader = loader
         self._turns = turns or LoopBudget()
@@ -79,6 +81,7 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
             controller_id=self._client.controller_id,
             metadata_offset=image.offset,
             time_ms=self._time_ms(),
+            stale=self._is_stale(),
             brokers=[
                 _broker(image.brokers[broker_id], disk_full=broker_id in full, is_external=caller.is_external)
                 for broker_id in sorted(image.brokers)
@@ -210,4 +213,5 @@ def _broker(broker: BrokerRegistration, *, disk_full: bool, is_external: bool) -
         disk_full=disk_full,
         decommissioning=broker.is_decommissioning,
         gateway=broker.is_gateway,
+        impairment=broker.impairment,
     )

@@ -28,6 +28,7 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         voters: returns the voters that this node knows; None if the node does not have the controller role.
         has_controller: returns whether this node is a broker that is certainly not fenced.
         clocks: reads the node's clocks; None if it does not take part in the cluster time.
+        exchange: see `PeerWatch.exchange`.
     """
 
     def __init__(
@@ -41,7 +42,9 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         voters: Callable[[], raft_pb2.VoterSet] | None = None,
         has_controller: Callable[[], bool] = lambda: False,
         clocks: Callable[[], pb.NodeClocks] | None = None,
+        exchange: Callable[[pb.NodeReport], pb.NodeReport] | None = None,
     ) -> None:
+        self._exchange = exchange
         self._clocks = clocks
         self._has_controller = has_controller
         self._node_id = node_id
@@ -59,6 +62,9 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
                 f"this node belongs to cluster {self._cluster_id!r}, not {request.cluster_id!r}",
                 cluster_id=self._cluster_id,
             )
+        if self._exchange is not None and request.HasField("report"):
+            report = self._exchange(request.report)
+            return pb.ProbeResponse(node_id=self._node_id, report=report, padding=request.padding)
         view = self._controller()
         return pb.ProbeResponse(
             node_id=self._node_id,

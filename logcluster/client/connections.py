@@ -203,6 +203,7 @@ class Connections:
         self._diagnose = diagnose
         self._stubs: dict[tuple[Carrier, Endpoint], Stubs] = {}
         self._failed_at_ms: dict[tuple[Carrier, Endpoint], int] = {}
+        self._stale_at_ms: dict[tuple[Carrier, Endpoint], int] = {}
         self._last_failures: dict[tuple[Carrier, Endpoint], LogClusterError] = {}
         """For the error of `connect`. Timeouts are omitted: the last attempt is often cut short."""
         self._refusals_logged_ms: dict[int, int] = {}
@@ -253,8 +254,10 @@ class Connections:
         """Whom to ask what any broker knows: those that did not fail lately first, bootstrap addresses last."""
         brokers = self._active_brokers()
         self._generator.shuffle(brokers)
-        addresses = dict.fromkeys([*brokers, *self._bootstrap_addresses()])
+        impaired = [self._address(broker) for broker in self._cache.brokers.values() if broker.impairment]
         recently_ms = self._clock.monotonic_ms() - _REMEMBER_FAILURE_MS
+        brokers.sort(key=lambda one: one in impaired or self._stale_at_ms.get(one, recently_ms) > recently_ms)
+        addresses = dict.fromkeys([*brokers, *self._bootstrap_addresses()])
         return sorted(addresses, key=lambda address: self._failed_at_ms.get(address, -1) > recently_ms)
 
     def _bootstrap_addresses(self) -> list[tuple[Carrier, Endpoint]]:
@@ -447,7 +450,7 @@ class Connections:
                 if failure is None or (failure.definite and not (error.definite and has_no_place(failure))):
                     failure = error
                 continue
-            self._failed_at_ms.pop((carrier, endpoint), None)
+            self._note_response(carrier, endpoint, response)
             return response
         addresses = ", ".join(str(endpoint) for endpoint in self._bootstrap)
         if failure is None:
@@ -459,6 +462,11 @@ class Connections:
         ):
             raise BrokerNotAvailable("no broker can be reached", addresses=addresses) from failure
         raise failure
+
+    def _note_response(self, carrier: Carrier, endpoint: Endpoint, response: object) -> None:
+        self._failed_at_ms.pop((carrier, endpoint), None)
+        if isinstance(response, metadata_pb2.GetMetadataResponse) and response.stale:
+            self._stale_at_ms[carrier, endpoint] = self._clock.monotonic_ms()
 
     def _remember(self, carrier: Carrier, endpoint: Endpoint, error: LogClusterError) -> None:
         if not self._cache.brokers and error.facts.get("status") != "DEADLINE_EXCEEDED":

@@ -109,6 +109,7 @@ def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
                 machine=broker.machine,
                 is_decommissioning=broker.decommissioning,
                 is_gateway=broker.gateway,
+                impairment=broker.impairment,
                 external=external_from_pb(broker.external) if broker.HasField("external") else None,
                 is_external=broker.is_external,
             )

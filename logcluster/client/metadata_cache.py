@@ -63,6 +63,8 @@ class BrokerFacts:
     `http_port` is 0."""
     is_gateway: bool = False
     """Whether the broker serves clients, but never hosts a replica."""
+    impairment: str = ""
+    """The evidence of a faulty disk or link, because of which the broker has handed over its work. Usually empty."""
 
     @property
     def is_active(self) -> bool:

@@ -285,6 +285,9 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     twice `broker.heartbeat_interval_ms`."""
     disconnect_grace_ms: Milliseconds = 300
     """The controller fences a broker after this long if its connection is lost but it still responds to probes."""
+    impairment_timeout_ms: Dynamic[Milliseconds] = 2_500
+    """A running broker hands over its work when its disk has been slow, or a link to or from it has failed, for this
+    long. The value in effect is at least one second more than `broker.session_timeout_ms`."""
     torn_log_wait_ms: Milliseconds = 30_000
     """After all in-sync replicas were down, how long the controller waits for another replica before it elects one
     that stopped uncleanly, and whose log may be torn or an old copy. The wait continues while fewer than

@@ -54,6 +54,13 @@ NODE: Final = (
     ),
     _gauge("logcluster_node_ready", "1 if the node is ready, 0 otherwise."),
     _gauge("logcluster_clock_skew_seconds", "How far the machine's clock is ahead of the cluster time."),
+    _gauge(
+        "logcluster_broker_impaired",
+        "1 for a broker that is impaired by a faulty disk or link; absent otherwise.",
+        "broker_id",
+        "evidence",
+    ),
+    _gauge("logcluster_disk_slow_seconds", "For how long the node's syncs have been slow or hanging, or 0."),
     _gauge("logcluster_metadata_offset", "Offset up to which the node has applied the metadata log."),
     _gauge("logcluster_metadata_feature_level", "Feature level of the cluster, as known to the node."),
     _histogram("logcluster_event_loop_lag_seconds", "Delay of an event loop timer that is scheduled every 100 ms."),

@@ -289,6 +289,20 @@ NODES: Final = Dashboard(
                     help_text="Times each function was detected blocking the loop for 50 ms, per 5 minutes.",
                 ),
                 graph(
+                    "Impaired brokers",
+                    (
+                        "max by (broker_id, evidence) (logcluster_broker_impaired{$nodes})",
+                        "{{broker_id}}: {{evidence}}",
+                    ),
+                    help_text="A broker that has handed over its work because of a faulty disk or link.",
+                ),
+                graph(
+                    "Slow disks",
+                    ("logcluster_disk_slow_seconds{$nodes}", "{{instance}}"),
+                    unit="s",
+                    help_text="For how long syncs have been slow or hanging.",
+                ),
+                graph(
                     "Clock skew",
                     ("logcluster_clock_skew_seconds{$nodes}", "{{instance}}"),
                     unit="s",

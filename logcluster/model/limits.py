@@ -216,3 +216,6 @@ invariant(INDEX_INTERVAL_BYTES < SEGMENT_SIZE_BYTES_MIN, "a segment holds more t
 
 CUT_OWNER_SIZE_BYTES: Final = 8
 """Cuts whose IDs agree in this many leading bytes have one owner, whose newer cut replaces the older."""
+
+PATH_TEST_PADDING: Final = bytes(10_000)
+"""Makes a message larger than a jumbo frame, so that it fails on a path that drops large packets."""

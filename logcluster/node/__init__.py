@@ -202,7 +202,6 @@ class Node:
             await component.start()
         if self.config.is_broker:
             await stack.enter_async_context(context.lifecycle)
-            await stack.enter_async_context(context.isolation)
         elif context.logs.space.measure() is DiskSpaceLevel.PLENTY:
             await context.disk.run(context.logs.keep_ballast)  # a broker does this whenever it has enough space
         self.is_started = True

@@ -6,9 +6,8 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 
-from logcluster.broker.controller.probing import LaneProber
+from logcluster.broker.health.isolation import Isolation
 from logcluster.broker.metadata.controller_client import ControllerClient
-from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerIdentity, BrokerLifecycle
 from logcluster.broker.metadata.shared_images import SharedImages
@@ -16,6 +15,7 @@ from logcluster.broker.replication.isolation import fail_waiting_writers
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
+from logcluster.core.health.evidence import Evidence
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.node.environment import Environment
 from logcluster.observability import logs
@@ -70,14 +70,13 @@ class BrokerCore:
         if config.is_broker:
             environment.settings.watch(ReplicaSettings.from_config, self.replicas.reconfigure)
             environment.settings.watch(lambda current: current.data.reserve_bytes, self.logs.space.set_reserve)
-        self.isolation = IsolationWatch(
+        self.evidence = Evidence()
+        self.isolation = Isolation(
             config.node.id,
+            evidence=self.evidence,
             image=lambda: self.loader.image,
             is_out_of_contact=self.lifecycle.is_out_of_contact,
-            prober=LaneProber(channels, cluster_id=config.cluster.id),
-            clock=environment.clock,
-            on_rivals=self._fail_replaced_writers,
-            on_fault=environment.on_fault,
+            on_successors=self._fail_replaced_writers,
         )
         self.quotas = Quotas(clock=environment.clock, processor=environment.processor)
         self.storage_quotas = StorageQuotas(lambda: self.replicas.partitions)
@@ -90,8 +89,7 @@ class BrokerCore:
 
     def _fail_replaced_writers(self) -> None:
         for leadership in self.replicas.awaited_leaderships():
-            partition = self.loader.image.partition(leadership.replica.topic_id, leadership.replica.index)
-            if partition is not None and self.isolation.successor(partition) is not None:
+            if self.isolation.may_be_replaced(leadership.replica.topic_id_partition):
                 fail_waiting_writers(leadership)
 
     def _open_logs(self, environment: Environment) -> LogManager:

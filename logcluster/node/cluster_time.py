@@ -77,11 +77,9 @@ class ClusterTimeKeeper(Component):
 
     def _peers(self) -> list[Endpoint]:
         """The voters, and then brokers. The first broker of each machine comes before the second of any."""
-        context, controller = self._context, self._context.quorum.controller
+        context = self._context
         peers = dict(context.config.voter_endpoints())
-        image = context.image()
-        if controller is not None and controller.committed.offset > image.offset:
-            image = controller.committed
+        image = context.quorum.newest_image()
         brokers = [broker for _, broker in sorted(image.brokers.items()) if not broker.is_fenced]
         first_of_machines = {broker.machine_name: broker for broker in reversed(brokers)}
         # After an outage, the others are all fenced, and their silence keeps this node from trusting itself.

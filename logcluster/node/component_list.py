@@ -17,6 +17,7 @@ from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.core_metrics import CoreMetrics
 from logcluster.node.groups import Groups
+from logcluster.node.health import Health
 from logcluster.node.leases import LeasesComponent
 from logcluster.node.moves import Moves
 from logcluster.node.mqtt_admin import MqttOperations
@@ -103,6 +104,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     on_brokers(_amqp),
     on_brokers(_mqtt),
     on_brokers(_sqs),
+    Health,
 )
 """Built and started from top to bottom, and closed from bottom to top.
 

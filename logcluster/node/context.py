@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from logcluster.api.node_status import NodeFacts, NodeStatus
 from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.forwarding import Forwarder
+from logcluster.broker.health.isolation import Isolation
 from logcluster.broker.metadata.controller_client import ControllerClient
-from logcluster.broker.metadata.isolation_watch import IsolationWatch
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.metadata.session import BrokerLifecycle
@@ -23,6 +23,7 @@ from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
+from logcluster.core.health.evidence import Evidence
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.transactions import AddToTransaction
 from logcluster.node.authentication import NodeAuthentication
@@ -82,7 +83,8 @@ class NodeContext:
     controller_client: ControllerClient
     loader: MetadataLoader
     lifecycle: BrokerLifecycle
-    isolation: IsolationWatch
+    evidence: Evidence
+    isolation: Isolation
     producer_ids: ProducerIds
 
     # The partitions that this node hosts.

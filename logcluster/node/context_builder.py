@@ -20,7 +20,6 @@ from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
-from logcluster.core.metadata.image import MetadataImage
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -134,6 +133,7 @@ class ContextBuilder:
             controller_client=broker.client,
             loader=broker.loader,
             lifecycle=broker.lifecycle,
+            evidence=broker.evidence,
             isolation=broker.isolation,
             producer_ids=ProducerIds(broker.client),
             logs=broker.logs,
@@ -201,7 +201,7 @@ class ContextBuilder:
             time_ms=self._environment.clock.now_ms,
             settings=NodeSettingRequests(
                 self._environment.settings,
-                image=self._newest_image,
+                image=self._quorum.newest_image,
                 voters=self._quorum.voter_addresses,
                 channels=self._channels,
                 clock=self._environment.clock,
@@ -209,10 +209,6 @@ class ContextBuilder:
         )
         requests.pauses = self._broker.lifecycle.pauses
         return requests
-
-    def _newest_image(self) -> MetadataImage:
-        image, controller = self._broker.loader.image, self._quorum.controller
-        return controller.committed if controller is not None and controller.committed.offset > image.offset else image
 
     def _forwarder(self, produce: ProduceHandler) -> Forwarder:
         environment, loader = self._environment, self._broker.loader

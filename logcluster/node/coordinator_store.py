@@ -51,6 +51,7 @@ class CoordinatorStore(Component):
             clock=context.clock,
             disk=context.disk,
             on_fault=context.on_fault,
+            allowance_ms=context.lifecycle.pauses.allowance_ms,
         )
         runtime.listen(self.loads)
         context.loader.subscribe(runtime)

@@ -77,7 +77,7 @@ class Groups(Component):
             shares,
             self.runtime,
             topics=topics,
-            clock=clock,
+            now_ms=context.lifecycle.pauses.running_ms,
             heartbeat_interval_ms=section.heartbeat_interval_ms,
         )
         self._scope = TaskScope("groups", on_fault=context.on_fault)

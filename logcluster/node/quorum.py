@@ -22,6 +22,7 @@ from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import QuorumRequests
 from logcluster.config import NodeConfig
 from logcluster.core.controller.controller import ControllerConfig
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.messages import Voter
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError
@@ -54,6 +55,7 @@ class NodeQuorum:
     ) -> None:
         config = environment.config
         self._config, self._clock, self._channels, self._client = config, environment.clock, channels, broker.client
+        self._loader = broker.loader
         self.raft: RaftDriver | None = None
         self.controller: ControllerDriver | None = None
         self.addresses = VoterAddresses(config.voter_endpoints(), lambda: self.raft)
@@ -82,6 +84,7 @@ class NodeQuorum:
             on_fault=environment.on_fault,
         )
         controller.attach(self.raft)
+        controller.evidence, controller.allowance_ms = broker.evidence, broker.lifecycle.pauses.allowance_ms
         environment.settings.watch(partial(_controller_config, environment), controller.reconfigure)
 
     @property
@@ -89,19 +92,37 @@ class NodeQuorum:
         """The leader of the quorum, if this node is a voter and knows it."""
         return None if self.raft is None else self.raft.leader_id
 
+    def responsive_followers(self) -> list[int]:
+        """The voters that could take over from this node; empty unless it leads."""
+        if self.raft is None or not self.raft.is_leader:
+            return []
+        silences_ms, timeout_ms = self.raft.peer_silences_ms(), self._config.quorum.election_timeout_ms
+        return [one.node_id for one in self.raft.voters if silences_ms.get(one.node_id, timeout_ms) < timeout_ms]
+
+    def newest_image(self) -> MetadataImage:
+        """The committed metadata of this node's broker or of its voter, whichever is newer."""
+        image, controller = self._loader.image, self.controller
+        return controller.committed if controller is not None and controller.committed.offset > image.offset else image
+
+    def known_voters(self) -> Mapping[int, Endpoint]:
+        """The lane addresses of the voters, as far as this node knows them. Former voters may be among them."""
+        if self.raft is None or self.raft.is_outside:
+            return self._client.known_voters
+        return {one.node_id: found for one in self.raft.voters if (found := self.addresses.find(one.node_id))}
+
     async def start(self, stack: AsyncExitStack) -> None:
         """Start the controller and Raft; `stack` stops them."""
         if self.raft is not None and self.controller is not None:
             await stack.enter_async_context(self.controller)
             await stack.enter_async_context(self.raft)
 
-    async def resign(self) -> None:
+    async def resign(self, successor: int | None = None) -> None:
         """Transfer the leadership of the quorum, so that the other voters need not wait for an election timeout."""
         if self.raft is None or not self.raft.is_leader or len(self.raft.voters) == 1:
             return
         try:
             async with asyncio.timeout(RESIGN_TIMEOUT_MS / 1000):
-                await self.raft.transfer_leadership()
+                await self.raft.transfer_leadership(successor)
         except (LogClusterError, TimeoutError) as error:
             log.warning("leadership_not_transferred", error=str(error))
 

@@ -23,6 +23,7 @@ from logcluster.broker.requests.rights import RightsRequests
 from logcluster.node.cluster_time import ClusterTimeKeeper
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
+from logcluster.node.health import Health
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import (
     admin_pb2_grpc,
@@ -75,6 +76,7 @@ class ClusterServices(Component):
             node_status=context.status.response,
             turns=context.turns,
             time_ms=lambda: certain_ms(context.clock),
+            is_stale=context.lifecycle.is_out_of_contact,
         )
         replicas = ReplicaRequests(context.hosted, access=access)
         self._admin = AdminServicer(context.admin, broker_id=context.node_id, replicas=replicas)
@@ -98,7 +100,7 @@ class InternalServices(Component):
             return
         context = self._context
         cluster_id, raft, controller = context.config.cluster.id, context.quorum.raft, context.quorum.controller
-        keeper = context.components.find(ClusterTimeKeeper)
+        keeper, health = context.components.find(ClusterTimeKeeper), context.components.find(Health)
         probes = NodeServicer(
             node_id=context.node_id,
             cluster_id=cluster_id,
@@ -108,6 +110,7 @@ class InternalServices(Component):
             voters=None if raft is None else partial(voters_of, raft),
             has_controller=lambda: not context.lifecycle.may_be_fenced(),
             clocks=None if keeper is None else keeper.clocks,
+            exchange=None if health is None else health.peers.exchange,
         )
         server.add_internal(controller_pb2_grpc.add_NodeServiceServicer_to_server, probes)
         add_replication_service(ReplicationServicer(context.replicas), server.lane)

@@ -42,6 +42,7 @@ class Sqs(Component):
                 certificates=security.certificates,
                 quotas=context.quotas,
                 budget=context.request_budget,
+                is_isolated=context.isolation.is_isolated,
             ),
             network=security.network or PacedTcpNetwork(),
             ssl_context=security.tls.server_context if security.tls else None,

@@ -195,7 +195,10 @@ def broker_states(brokers: Iterable[BrokerFacts]) -> list[Check]:
     results = []
     for broker in brokers:
         subject = f"broker {broker.broker_id}"
-        if broker.is_active and broker.is_disk_full:
+        if broker.impairment:
+            step = "repair the disk, or the path between these nodes' lane ports; the broker then returns by itself"
+            results.append(failed("broker-state", subject, f"impaired: {broker.impairment}", step))
+        elif broker.is_active and broker.is_disk_full:
             step = (
                 "delete topics, reduce retention.ms, or enlarge the disk; the broker then accepts writes "
                 "again automatically"

@@ -139,13 +139,13 @@ class LoopbackNetwork:
                 transport.reset()
 
     def crash(self, name: str) -> None:
-        """Take a node off the network as a killed process: its listeners vanish, its peers see resets."""
+        """Take a node off the network as a killed process: its listeners vanish, and its connections end."""
         for endpoint, listener in list(self._listeners.items()):
             if listener.node == name:
                 del self._listeners[endpoint]
         for transport in list(self._transports):
             if transport.source == name:
-                transport.reset()
+                transport.end_with_process()
 
     @property
     def connection_count(self) -> int:
@@ -369,6 +369,14 @@ class LoopbackTransport(asyncio.Transport):
             if end is not None and not end._is_lost:
                 end._drop()
                 end._lose(ConnectionResetError(104, "connection reset by peer"))
+
+    def end_with_process(self) -> None:
+        """As in a kernel, the peer sees a reset only if this end had data to read."""
+        other = self.other
+        if other is not None and not (other._is_lost or other._unsent or self._arrived):
+            other._drop()
+            other._lose(None)
+        self.reset()
 
     def pump(self) -> None:
         """Let the next segment travel, if the link is free and open."""

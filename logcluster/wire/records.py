@@ -352,6 +352,7 @@ def _small_record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     drain_until_restart=record.drain_until_restart,
                     machine=record.machine,
                     external=None if record.external is None else external_to_pb(record.external),
+                    impairment=record.impairment,
                 )
             )
         case TopicRecord(name=name, topic_id=topic_id):
@@ -440,6 +441,7 @@ def _broker_change_from_pb(message: pb.BrokerChangeRecord) -> BrokerChangeRecord
         drain_until_restart=message.drain_until_restart if message.HasField("drain_until_restart") else None,
         machine=message.machine if message.HasField("machine") else None,
         external=external_from_pb(message.external) if message.HasField("external") else None,
+        impairment=message.impairment if message.HasField("impairment") else None,
     )
 
 

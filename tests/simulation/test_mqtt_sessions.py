@@ -191,7 +191,7 @@ async def test_a_shared_mqtt_subscription_gives_only_qos_1_to_a_second_member(cl
     assert not other.packets[0][1]
 
 
-@scenario(partitions=1)
+@scenario(partitions=1, **{"broker.impairment_timeout_ms": 600_000})  # the shard must not move
 async def test_an_mqtt_connect_with_a_will_is_not_repeated_after_its_link_is_lost(cluster):
     watcher = await cluster.connect("watcher")
     await watcher.subscribe("status")

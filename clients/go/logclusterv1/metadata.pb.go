@@ -240,7 +240,9 @@ type GetMetadataResponse struct {
 	Leaders []*TopicLeaders `protobuf:"bytes,6,rep,name=leaders,proto3" json:"leaders,omitempty"`
 	// The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it, and
 	// before 0.14.0.
-	TimeMs        int64 `protobuf:"varint,7,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	TimeMs int64 `protobuf:"varint,7,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	// True if this broker has lost contact with the controller. Another one may know newer metadata.
+	Stale         bool `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +326,13 @@ func (x *GetMetadataResponse) GetTimeMs() int64 {
 	return 0
 }
 
+func (x *GetMetadataResponse) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
 type Broker struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	BrokerId int32                  `protobuf:"varint,1,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
@@ -350,7 +359,10 @@ type Broker struct {
 	// and `http_port` is 0. If `host` is empty, the client cannot reach this broker.
 	IsExternal bool `protobuf:"varint,14,opt,name=is_external,json=isExternal,proto3" json:"is_external,omitempty"`
 	// True if the broker serves clients, but never hosts a replica.
-	Gateway       bool `protobuf:"varint,15,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	Gateway bool `protobuf:"varint,15,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	// If not empty, the evidence of a faulty disk or link, because of which the broker leads only
+	// what no other broker can.
+	Impairment    string `protobuf:"bytes,16,opt,name=impairment,proto3" json:"impairment,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -488,6 +500,13 @@ func (x *Broker) GetGateway() bool {
 		return x.Gateway
 	}
 	return false
+}
+
+func (x *Broker) GetImpairment() string {
+	if x != nil {
+		return x.Impairment
+	}
+	return ""
 }
 
 // The address at which clients outside the cluster's network reach a broker.
@@ -1359,7 +1378,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"partitions\x12#\n" +
 	"\rleader_epochs\x18\x04 \x03(\x05R\fleaderEpochs\x12\x1d\n" +
 	"\n" +
-	"leader_ids\x18\x05 \x03(\x05R\tleaderIds\"\xc8\x02\n" +
+	"leader_ids\x18\x05 \x03(\x05R\tleaderIds\"\xde\x02\n" +
 	"\x13GetMetadataResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12(\n" +
@@ -1368,8 +1387,9 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\abrokers\x18\x04 \x03(\v2\x15.logcluster.v1.BrokerR\abrokers\x12,\n" +
 	"\x06topics\x18\x05 \x03(\v2\x14.logcluster.v1.TopicR\x06topics\x125\n" +
 	"\aleaders\x18\x06 \x03(\v2\x1b.logcluster.v1.TopicLeadersR\aleaders\x12\x17\n" +
-	"\atime_ms\x18\a \x01(\x03R\x06timeMsB\x10\n" +
-	"\x0e_controller_id\"\xf0\x03\n" +
+	"\atime_ms\x18\a \x01(\x03R\x06timeMs\x12\x14\n" +
+	"\x05stale\x18\b \x01(\bR\x05staleB\x10\n" +
+	"\x0e_controller_id\"\x90\x04\n" +
 	"\x06Broker\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1b\n" +
@@ -1388,7 +1408,10 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\bexternal\x18\r \x01(\v2\x1e.logcluster.v1.ExternalAddressR\bexternal\x12\x1f\n" +
 	"\vis_external\x18\x0e \x01(\bR\n" +
 	"isExternal\x12\x18\n" +
-	"\agateway\x18\x0f \x01(\bR\agateway\"~\n" +
+	"\agateway\x18\x0f \x01(\bR\agateway\x12\x1e\n" +
+	"\n" +
+	"impairment\x18\x10 \x01(\tR\n" +
+	"impairment\"~\n" +
 	"\x0fExternalAddress\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x1b\n" +
 	"\tgrpc_port\x18\x02 \x01(\x05R\bgrpcPort\x12\x1b\n" +

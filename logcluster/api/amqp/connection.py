@@ -22,7 +22,7 @@ from logcluster.api.amqp.memory import ContentMemory
 from logcluster.api.amqp.methods import NO_METHOD, Connection, Method
 from logcluster.api.client_ports import peer_of
 from logcluster.broker.authentication.logins import Login
-from logcluster.broker.metadata.isolation_watch import ISOLATED
+from logcluster.broker.health.isolation import ISOLATED
 from logcluster.core.amqp.frames import HEARTBEAT, METHOD, PROTOCOL_HEADER
 from logcluster.core.amqp.tables import MalformedData
 from logcluster.model.errors import AuthenticationFailed, LogClusterError, RequestError, UnavailableError

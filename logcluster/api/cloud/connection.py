@@ -13,6 +13,7 @@ from logcluster.api.client_ports import ClientSocket, peer_of
 from logcluster.api.cloud.exchanges import Exchange
 from logcluster.api.cloud.ports import Origin
 from logcluster.api.cloud.reader import BODY_BYTES_MAX, HttpRefusal, RequestReader
+from logcluster.broker.health.isolation import ISOLATED
 from logcluster.core.cloud.http import Request, Response
 from logcluster.model.caller import Caller
 from logcluster.model.errors import Overloaded
@@ -173,6 +174,9 @@ class CloudConnection(LaneProtocol):
 
     def _start(self, request: Request) -> None:
         listener, size_bytes = self._listener, len(request.body)
+        if listener.services.is_isolated():
+            self._refuse(503, ISOLATED, request)
+            return
 
         def identified(caller: Caller) -> None:
             self._caller = caller
@@ -291,6 +295,8 @@ class CloudConnection(LaneProtocol):
     def check(self) -> None:
         """End the connection if it has missed its deadline. Called every `CHECK_INTERVAL_MS`."""
         stage = self._stage
+        if stage == "serving" and self._listener.services.is_isolated():
+            self.abort()  # the outcome is unknown
         if stage in {"serving", "paused"}:
             return
         # Only one of the two changes in a stage, and only in one direction.
@@ -328,8 +334,8 @@ class CloudConnection(LaneProtocol):
         if not self._is_lost:
             self._socket.transport.abort()
 
-    def _refuse(self, status: int, message: str) -> None:
-        request, self._is_last = self._reader.head or _UNREAD, True
+    def _refuse(self, status: int, message: str, request: Request | None = None) -> None:
+        request, self._is_last = request or self._reader.head or _UNREAD, True
         self._write(self._listener.refuse(request, self._origin, status, message), request)
         self._close()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from email.utils import formatdate
 from functools import partial
@@ -47,6 +47,7 @@ class NodeServices:
     certificates: Certificates
     quotas: Quotas
     budget: RequestBudget
+    is_isolated: Callable[[], bool] = bool
 
 
 def api_name(request: Request) -> str:

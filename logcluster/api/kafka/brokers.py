@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 
 from logcluster.api.kafka.codec.partitions import Leader
-from logcluster.broker.metadata.isolation_watch import IsolationWatch
+from logcluster.broker.health.isolation import Isolation
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.model.caller import Caller
@@ -48,7 +48,7 @@ class KafkaBrokers:
         *,
         broker_id: int,
         is_external: bool = False,
-        isolation: IsolationWatch | None = None,
+        isolation: Isolation | None = None,
     ) -> None:
         self._isolation = isolation
         self._image = image
@@ -93,9 +93,9 @@ class KafkaBrokers:
         return None if broker is None or broker.is_fenced else self._endpoint(broker)
 
     @property
-    def has_rivals(self) -> bool:
+    def is_cut_off(self) -> bool:
         """Whether this broker is cut off from others, so that `likely_leader` can differ from its metadata."""
-        return self._isolation is not None and bool(self._isolation.rivals)
+        return self._isolation is not None and bool(self._isolation.successors)
 
     def likely_leader(self, partition: PartitionRegistration) -> int | None:
         """The leader to name. A client stays with a broker that names itself, and never asks a better informed one."""
@@ -103,10 +103,10 @@ class KafkaBrokers:
         return partition.leader_id if successor is None else successor
 
     def likely_coordinator(self, broker_id: int) -> int:
-        """As `likely_leader`, for a coordinator that the metadata places on this broker. Any rival knows better."""
+        """As `likely_leader`, for a coordinator that the metadata places on this broker. Any other knows better."""
         if self._isolation is None or broker_id != self.broker_id or not self._isolation.is_isolated():
             return broker_id
-        return next((rival for rival in self._isolation.rivals if self.find(rival)), broker_id)
+        return next((other for other in self._isolation.successors if self.find(other)), broker_id)
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """The name of a topic; None: none has this id, or this broker does not know yet."""

@@ -154,7 +154,7 @@ class KafkaMetadataRequests:
         encoded = self._encoded[key]
         if wanted.topics is None:
             encoded = self._encoded_of_all.get(key, encoded)
-        if self._brokers.has_rivals:
+        if self._brokers.is_cut_off:
             encoded = encoded.with_encoding(leader_of=self._brokers.likely_leader)
         return TopicAnswer(
             name=topic.name,

@@ -17,7 +17,7 @@ from logcluster.api.mqtt.link import Link
 from logcluster.api.mqtt.scheduler import SHARE_COST_MAX
 from logcluster.api.mqtt.terms import CONNECT_BYTES_MAX, Terms, session_request, terms_of
 from logcluster.broker.authentication.logins import Login
-from logcluster.broker.metadata.isolation_watch import ISOLATED
+from logcluster.broker.health.isolation import ISOLATED
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.decoding import decode, protocol_version
 from logcluster.core.mqtt.codec.fields import locate, violation

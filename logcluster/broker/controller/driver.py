@@ -48,6 +48,7 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.rights_requests import CreateUser, ImportRights
 from logcluster.core.controller.upgrades import VoterLevels, Voters
+from logcluster.core.health.evidence import Evidence
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.raft.messages import Snapshot
@@ -116,6 +117,10 @@ class ControllerDriver:
         """On the active controller, told the image before each committed entry, and what the entry changed."""
         self.on_committed_image: Callable[[MetadataImage], None] = lambda _image: None
         """On every voter, called with the committed metadata after entries are applied, and at every tick."""
+        self.evidence = Evidence()
+        """What the nodes report about each other; the node keeps it current."""
+        self.allowance_ms: Callable[[], int] = int
+        """See `PauseDetector.allowance_ms`."""
         self.on_active_tick: Callable[[], None] = lambda: None
         """On the active controller, called at every tick."""
 
@@ -585,7 +590,12 @@ class ControllerDriver:
         return quorum.is_leader and not quorum.is_transferring and quorum.applied_index == quorum.last_log_index
 
     def _run_due(self, active: ActiveTerm) -> None:
-        for request in active.controller.due(self._clock.monotonic_ms()):
+        controller, now_ms = active.controller, self._clock.monotonic_ms()
+        requests = controller.due(now_ms, allowance_ms=self.allowance_ms(), is_running=self.evidence.is_running)
+        impairment = controller.impairment_due(self.evidence.symptoms, controller_id=self.node_id, now_ms=now_ms)
+        if impairment is not None and not self._quorum.is_transferring:
+            requests.append(impairment)
+        for request in requests:
             if self._active is not active:
                 return
             if isinstance(request, FenceBroker):

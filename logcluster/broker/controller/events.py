@@ -106,6 +106,10 @@ def _log_broker(before: BrokerRegistration | None, after: BrokerRegistration | N
             log.warning("broker_fenced", broker_id=broker_id, broker_epoch=broker_epoch, reason=reason)
     elif before.is_fenced and not after.is_fenced:
         log.info("broker_unfenced", broker_id=broker_id, broker_epoch=broker_epoch)
+    if after.impairment and not before.impairment:
+        log.warning("broker_impaired", broker_id=broker_id, evidence=after.impairment)
+    elif before.impairment and not after.impairment:
+        log.info("broker_impairment_ended", broker_id=broker_id)
     if after.is_draining != before.is_draining:
         log.info("broker_drain_changed", broker_id=broker_id, is_draining=after.is_draining)
 

@@ -28,7 +28,6 @@ class Outcome:
 
     is_refused: bool = False
     incarnation_id: bytes | None = None
-    has_controller: bool = False
 
 
 class LaneProber:
@@ -55,5 +54,5 @@ class LaneProber:
                 if failure.code() is not grpc.StatusCode.UNAVAILABLE:
                     return Outcome()
             else:
-                return Outcome(incarnation_id=answer.incarnation_id, has_controller=answer.has_controller)
+                return Outcome(incarnation_id=answer.incarnation_id)
         return Outcome()

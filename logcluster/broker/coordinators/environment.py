@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +21,7 @@ class Environment:
     Args:
         store: shared with all other kinds of coordinator.
         scope: owns the shards' tasks.
+        allowance_ms: extends the deadlines of sessions and transactions; see `PauseDetector.allowance_ms`.
     """
 
     coordinator: Coordinator[Any, Any]
@@ -29,3 +31,4 @@ class Environment:
     disk: DiskExecutor
     scope: TaskScope
     listeners: Listeners
+    allowance_ms: Callable[[], int] = int

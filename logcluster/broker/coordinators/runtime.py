@@ -76,6 +76,7 @@ class CoordinatorRuntime:
         clock: Clock,
         disk: DiskExecutor,
         on_fault: FaultHandler | None = None,
+        allowance_ms: Callable[[], int] = int,
     ) -> None:
         self.may_be_replaced: Callable[[PartitionRegistration], bool] = lambda _: False
         self._topic_name = coordinator.topic
@@ -96,6 +97,7 @@ class CoordinatorRuntime:
             disk=disk,
             scope=self._scope,
             listeners=Listeners(),
+            allowance_ms=allowance_ms,
         )
 
     @property

@@ -52,7 +52,7 @@ class ShardLeader:
         self._standby = standby
         self._coordinator, self._codec = environment.coordinator, environment.codec
         self._store, self._clock, self._scope = environment.store, environment.clock, environment.scope
-        self._listeners = environment.listeners
+        self._listeners, self._allowance_ms = environment.listeners, environment.allowance_ms
         self._waiting: deque[Request] = deque()
         self._ready: deque[Request] = deque()
         self._reading: dict[str, list[Request]] = {}
@@ -332,7 +332,8 @@ class ShardLeader:
             held.noted_ms = None
             deadline_ms = held.entity.next_deadline_ms()
             if deadline_ms is not None and deadline_ms <= now_ms:
-                self.post(key, self._coordinator.expire)
+                if deadline_ms + self._allowance_ms() <= now_ms:
+                    self.post(key, self._coordinator.expire)
                 # In case that nothing comes of it.
                 self._note_deadline(key, held, not_before_ms=now_ms + RETRY_PAUSE_MS)
             else:

@@ -99,6 +99,11 @@ class ControllerClient:
         """The node last known as the active controller."""
         return self._controller_id
 
+    @property
+    def known_voters(self) -> Mapping[int, Endpoint]:
+        """The addresses at which it looks for the active controller."""
+        return self._voters
+
     def note_failure(self, error: LogClusterError) -> None:
         """Learn from a failed call where the controller is, or that it is not where it was."""
         leader_id: int | None = None

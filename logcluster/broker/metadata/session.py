@@ -34,6 +34,7 @@ from logcluster.model.errors import (
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.invariants import InvariantViolation
+from logcluster.model.limits import PATH_TEST_PADDING
 from logcluster.model.probes import probe
 from logcluster.model.replica_reports import ReplicaReport
 from logcluster.runtime.clock import Clock
@@ -129,7 +130,7 @@ class BrokerLifecycle:
         self.on_registered: Callable[[], Awaitable[None]] | None = None
         """Awaited after each registration and before its first heartbeat, so the broker is still fenced."""
         self.pauses = PauseDetector(clock, threshold_ms=max(PAUSE_MS_MIN, 2 * session_timeout_ms))
-        """Ticks with every heartbeat and every attempt to reconnect."""
+        """The node makes it tick."""
         self._identity = identity
         self._previous_broker_epoch = previous_broker_epoch
         self._client = client
@@ -156,7 +157,6 @@ class BrokerLifecycle:
 
     async def __aexit__(self, *details: object) -> None:
         await self._scope.close()
-        self.pauses.stop()
         # The controller fences a broker as soon as its port refuses connections, without waiting for the timeout.
         self._confirmed_ms = None
 
@@ -237,7 +237,6 @@ class BrokerLifecycle:
 
     async def _run(self) -> None:
         while True:
-            self.pauses.tick()
             try:
                 if self.broker_epoch is None:
                     await self._register()
@@ -265,7 +264,6 @@ class BrokerLifecycle:
     async def _register(self) -> None:
         """Register, however long it takes; leaves `broker_epoch` None when it can never be."""
         request = self._registration()
-        self.pauses.stop()
         give_up_ms: int | None = None
         told: type[LogClusterError] | None = None
         while True:
@@ -335,10 +333,9 @@ class BrokerLifecycle:
         stub: controller_pb2_grpc.ControllerServiceAsyncStub = controller_pb2_grpc.ControllerServiceStub(channel)
         call = stub.BrokerSession(self._heartbeats())
         try:
-            async with asyncio.timeout(None) as silence:
-                self._expect_answer(silence)
+            async with self.pauses.timeout(self._session_timeout_ms) as restart_timeout:
                 async for message in call:
-                    self._expect_answer(silence)
+                    restart_timeout()
                     await self._take(message)
                     if message.snapshot.has_more:
                         # Many parts may have arrived; each is for a turn of its own.
@@ -351,9 +348,6 @@ class BrokerLifecycle:
         finally:
             call.cancel()
         raise Disconnected("the controller closed the session")
-
-    def _expect_answer(self, silence: asyncio.Timeout) -> None:
-        silence.reschedule(asyncio.get_running_loop().time() + self._session_timeout_ms / 1000)
 
     async def _take(self, message: controller_pb2.BrokerSessionResponse) -> None:
         if not self.is_connected:
@@ -410,7 +404,6 @@ class BrokerLifecycle:
         """One heartbeat now, then at every interval, or sooner when there is something to say."""
         first_sequence = self._sequence + 1
         while self.broker_epoch is not None:
-            self.pauses.tick()
             self._heartbeat_now.clear()
             self._sequence += 1
             if len(self._sent_ms) < UNANSWERED_MAX:
@@ -445,6 +438,7 @@ class BrokerLifecycle:
                 lacks_object_store=self._identity.lacks_object_store,
                 machine=self._identity.machine,
                 external=external_to_pb(self._identity.external) if self._identity.external.host else None,
+                padding=PATH_TEST_PADDING if self._sequence == first_sequence and self.is_out_of_contact() else b"",
             )
             try:
                 async with asyncio.timeout_at(

@@ -12,7 +12,7 @@ from logcluster.broker.queues.window import WindowMemory
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.queues.counts import CountBook
 from logcluster.model.errors import LogClusterError
-from logcluster.model.ids import TopicId
+from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.routing.messages import DeadLetterReason, Message
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -52,6 +52,7 @@ class Environment:
         image: returns the newest metadata.
         idle_ms_max: a queue without workers is abandoned after this time.
         may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
+        may_be_replaced: see `Isolation.may_be_replaced`.
         router: takes the records whose action is `route`.
         on_open: called with each queue that begins to load.
         on_worker_left: called with the group of a client's session that has ended, and whether the client was lost.
@@ -68,6 +69,7 @@ class Environment:
     image: Callable[[], MetadataImage]
     idle_ms_max: int
     may_be_fenced: Callable[[], bool] = lambda: False
+    may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
     router: Router | None = None
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
     on_worker_left: Callable[[str, bool], None] = lambda *_: None

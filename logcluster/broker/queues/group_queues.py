@@ -153,6 +153,9 @@ class GroupQueues:
         self.sessions.set_state(self.sessions.state._replace(stalls=stalls))
         if self._environment.may_be_fenced():
             self.sessions.notify_all()  # the workers then ask other brokers whether this one has been replaced
+            for key, queue in list(self.queues.items()):
+                if self._environment.may_be_replaced(key):
+                    queue.abandon()
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""

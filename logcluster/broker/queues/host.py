@@ -78,6 +78,7 @@ class LocalQueues:
         add_to_transaction: AddToTransaction | None = None,
         idle_ms_max: int = IDLE_MS_MAX,
         may_be_fenced: Callable[[], bool] = lambda: False,
+        may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
         turns: LoopBudget | None = None,
         on_fault: FaultHandler | None = None,
     ) -> None:
@@ -98,6 +99,7 @@ class LocalQueues:
             image=image,
             idle_ms_max=idle_ms_max,
             may_be_fenced=may_be_fenced,
+            may_be_replaced=may_be_replaced,
         )
         self._transactions = QueueTransactions(add_to_transaction, clock=clock)
         self._topic_groups = TopicGroups(self._environment)

@@ -252,6 +252,13 @@ class QueuePartitionDriver:
         self.changed.notify()
         self._on_over(self)
 
+    def abandon(self) -> None:
+        """Another broker has probably taken over, and this one cannot store anything. Nobody must wait for it."""
+        writer = self._writer
+        self.close()
+        if writer is not None:
+            writer.give_up()
+
     def close(self) -> None:
         """Nobody wants it any more; the leadership goes on."""
         if self in self.leadership.machines:

@@ -133,6 +133,10 @@ class StateWriter:
         self._notify_all(error.message, except_outlasting=self._is_writing)
         self._release_if_over()
 
+    def give_up(self) -> None:
+        """After `end`, stop waiting for the write in flight."""
+        self._notify_all(self._end_message)
+
     def _release_if_over(self) -> None:
         """Let go of the state: the traceback of a failed write can keep this object alive in a reference cycle."""
         if self._is_over and not self._is_writing:

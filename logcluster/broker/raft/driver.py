@@ -113,6 +113,8 @@ class RaftDriver:
         listener: RaftListener,
         on_fault: FaultHandler | None = None,
     ) -> None:
+        self.allowance_ms: Callable[[], int] = int
+        """See `Tick.allowance_ms`."""
         self._config = config
         self._store = store
         self._disk = disk
@@ -261,6 +263,10 @@ class RaftDriver:
     def find_peer(self, node_id: int) -> Voter | None:
         """What the log says about a voter, also one that joins or has just left, with its address."""
         return self._node.find_peer(node_id) if self._node is not None else None
+
+    def pending_write_ms(self) -> int:
+        """The age of the oldest write that is not on disk yet, or 0."""
+        return self._node.pending_write_ms(self._clock.monotonic_ms()) if self._node is not None else 0
 
     def peer_match_indexes(self) -> dict[int, int]:
         """On a leader, how far each peer's durable log matches; empty elsewhere."""
@@ -461,8 +467,9 @@ class RaftDriver:
             future.set_result(message)
 
     async def _call(self, to: int, request: Request) -> None:
+        timeout_ms = self._config.request_timeout_ms + self.allowance_ms()
         try:
-            response = await ask_peer(self._peers(to), request, timeout_ms=self._config.request_timeout_ms)
+            response = await ask_peer(self._peers(to), request, timeout_ms=timeout_ms)
         except (LogClusterError, OSError) as error:
             log.debug("raft_request_failed", request=type(request).__name__, peer_id=to, error=str(error))
             self._step(RequestFailed(peer_id=to, request=request))
@@ -536,7 +543,9 @@ class RaftDriver:
             due_ms = node.next_deadline_ms()
             if due_ms is not None and due_ms <= self._clock.monotonic_ms():
                 self._timer_target_ms = -1  # this task looks again itself, none other is to be started
-                self._step(Tick())
+                self._step(Tick(allowance_ms=self.allowance_ms()))
+                if node.next_deadline_ms() == due_ms:  # the allowance has extended it
+                    await self._clock.sleep_ms(self._config.hint_delay_ms_min)
 
     # The end.
 

@@ -59,9 +59,12 @@ class Flusher:
         self._held_back_waiter: asyncio.Future[None] | None = None
         self._idle: list[asyncio.Future[None]] = []
         self._has_stopped = False
-        self._busy_count = self._busy_with_slow_count = self._busy_in_round_count = 0
+        self._busy_count = 0
         self._round: list[tuple[Group, LogClusterError | None]] = []
         """What is synced already in the present round, or why not."""
+        self._began_s: list[float] = []
+        """When the syncs of the present round began, oldest first."""
+        self._slow_began_s: list[float] = []
         self._had_slow = False
         self._drained: asyncio.Future[None] | None = None
 
@@ -74,6 +77,11 @@ class Flusher:
     def has_many_waiting(self) -> bool:
         """Whether more logs wait for their syncs than one group takes."""
         return len(self._dirty) + len(self._slow) > GROUP_MAX
+
+    def pending_ms(self, *, with_large: bool) -> int:
+        """The age of the oldest sync in progress, or 0. New logs, copies and lazy flushes count as large."""
+        began_s = self._began_s + self._slow_began_s if with_large else self._began_s
+        return int((asyncio.get_running_loop().time() - min(began_s)) * 1000) if began_s else 0
 
     def start(self, scope: TaskScope) -> None:
         """Begin to work, in tasks of `scope`."""
@@ -149,20 +157,22 @@ class Flusher:
             del group  # an idle worker must not hold a partition that has left this broker
 
     async def _flush_slow(self, group: Group) -> None:
-        self._busy_with_slow_count += 1
+        began_s = asyncio.get_running_loop().time()
+        self._slow_began_s.append(began_s)
         try:
             failure = await self._sync(group)
         finally:
-            self._busy_with_slow_count -= 1
+            self._slow_began_s.remove(began_s)
         self._complete(group, failure)
 
     async def _flush_in_round(self, group: Group) -> None:
-        self._busy_in_round_count += 1
+        began_s = asyncio.get_running_loop().time()
+        self._began_s.append(began_s)
         try:
             self._round.append((group, await self._sync(group)))
         finally:
-            self._busy_in_round_count -= 1
-        if self._busy_in_round_count:
+            self._began_s.remove(began_s)
+        if self._began_s:
             return  # the last one tells of all
         groups, self._round = self._round, []
         for synced, failure in groups:
@@ -176,8 +186,8 @@ class Flusher:
             return self._dirty
         if not self._dirty:
             reserved = 1 if self._workers_max > 2 else 0
-            return self._slow if self._busy_with_slow_count < self._workers_max - reserved else self._dirty
-        return self._dirty if self._busy_with_slow_count or self._had_slow else self._slow
+            return self._slow if len(self._slow_began_s) < self._workers_max - reserved else self._dirty
+        return self._dirty if self._slow_began_s or self._had_slow else self._slow
 
     def _take_group(self, queue: dict[Partition, None]) -> Group:
         """Take a fair share of what is dirty; a log whose flush is under way is not among it until it completes."""

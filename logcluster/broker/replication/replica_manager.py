@@ -250,6 +250,10 @@ class ReplicaManager:
         """See `ReplicaUpkeep.awaited_leaderships`."""
         return self._upkeep.awaited_leaderships()
 
+    def allow_for(self, allowance_ms: Callable[[], int]) -> None:
+        """Let followers lag longer after this broker's own stalls (KIP-501)."""
+        self._upkeep.allowance_ms = allowance_ms
+
     def delete_only_while(self, is_informed: Callable[[], bool]) -> None:
         """Suspend every automatic deletion whenever this broker's roles or topic settings may be outdated."""
         self._upkeep.may_delete = self.compactor.may_delete = is_informed

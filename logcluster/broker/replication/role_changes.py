@@ -98,10 +98,12 @@ class RoleChanges:
         self._is_live = False
         self._has_stopped = False
         self._active_broker_epochs: dict[int, int] = {}
+        self._impaired: list[int] = []
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next committed image: what fits into this turn of the event loop at once, the rest in `run`."""
         before, self._hosted.image = self._hosted.image, image
+        self._impaired[:] = [broker_id for broker_id, broker in image.brokers.items() if broker.impairment]
         self._active_broker_epochs.clear()
         for broker in image.brokers.values():
             if broker.is_active:
@@ -316,6 +318,7 @@ class RoleChanges:
             min_in_sync_replicas=partition.replica.config.min_insync_replicas,
             replica_lag_time_ms_max=self._replica_lag_time_ms_max,
             active_broker_epochs=self._active_broker_epochs,
+            impaired=self._impaired,
         )
         leadership = partition.lead(registration, settings)
         if is_new:

@@ -27,7 +27,7 @@ import grpc
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
-from logcluster.broker.replication.truncation_guard import cuts_compacted_records, guarded, note_refusal
+from logcluster.broker.replication.truncation_guard import can_wait, cuts_compacted_records, guarded, note_refusal
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.follower import AskAgain, FollowerDecision, Refuse, Restart, Truncate
@@ -548,6 +548,9 @@ class ReplicaStream:
         identity = self._identity
         try:
             match decision:
+                case Truncate() | Restart() if can_wait(following, identity.image, identity.broker_id):
+                    self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+                    return
                 case Truncate():
                     self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")

@@ -94,6 +94,7 @@ class ReplicaUpkeep:
         self._log_manager = log_manager
         self._flusher = flusher
         self._isr_updates = isr_updates
+        self.allowance_ms: Callable[[], int] = int
         self._clock = clock
         self._disk = disk
         self._waiting: dict[Leadership, None] = {}
@@ -233,11 +234,12 @@ class ReplicaUpkeep:
         Of thousands of partitions each call looks at some: whoever has lagged for seconds may do so a little longer.
         """
         some, self._unchecked = self._unchecked[:PARTITIONS_PER_TURN], self._unchecked[PARTITIONS_PER_TURN:]
+        allowance_ms = self.allowance_ms()
         for leadership in some:
             if not leadership.is_over:
-                self._check_one(leadership, now_ms)
+                self._check_one(leadership, now_ms, allowance_ms)
 
-    def _check_one(self, leadership: Leadership, now_ms: int) -> None:
+    def _check_one(self, leadership: Leadership, now_ms: int, allowance_ms: int) -> None:
         state = leadership.state
         if not state.remotes:
             if state.is_recovering:
@@ -249,7 +251,7 @@ class ReplicaUpkeep:
                 self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
         if state.has_outsiders:
             leadership.recheck(now_ms)
-        if state.pending is None and state.wants_change(now_ms):
+        if state.pending is None and state.wants_change(now_ms - allowance_ms):
             self._isr_updates.request(leadership)
 
     async def checkpoint(self) -> None:

@@ -27,6 +27,7 @@ balance.register(brokers, clusters)
 clusters.add_typer(quorum.app, name="quorum")
 
 STALLS_TIMEOUT_MS: Final = 3_000
+STALE: Final = "the reporting broker has lost contact with the controller, so its view may be outdated"
 POLL_MS: Final = 100
 BrokerArgument = Annotated[int, typer.Argument(metavar="ID", help="Broker id.")]
 
@@ -48,6 +49,7 @@ def _broker_row(facts: BrokerFacts) -> dict[str, object]:
         "disk_full": facts.is_disk_full,
         "decommissioning": facts.is_decommissioning,
         "gateway": facts.is_gateway,
+        "impairment": facts.impairment or None,
     }
 
 
@@ -65,6 +67,10 @@ async def broker_ls(settings: Settings) -> None:
         hidden.add("external")
     if not any(facts.is_gateway for facts in cluster.brokers):
         hidden.add("gateway")
+    if not any(facts.impairment for facts in cluster.brokers):
+        hidden.add("impairment")
+    if cluster.is_stale:
+        note(f"warning: {STALE}")
     print_rows(settings, rows, [column for row in rows[:1] for column in row if column not in hidden])
 
 
@@ -252,16 +258,19 @@ async def _health(client: Client) -> dict[str, object]:
     rows = [partition_row(topic.name, partition) for topic in topics.values() for partition in topic.partitions]
     inactive = [broker.broker_id for broker in cluster.brokers if not broker.is_active]
     full = [broker.broker_id for broker in cluster.brokers if broker.is_disk_full]
+    impaired = [f"{broker.broker_id} ({broker.impairment})" for broker in cluster.brokers if broker.impairment]
     names = {state: [f"{row['topic']}-{row['partition']}" for row in rows if row["state"] == state]
              for state in ("under-replicated", "offline")}  # fmt: skip
     has_controller = cluster.controller_id is not None
     missing = await quorum.missing_voters(client) if has_controller else {}
     return {
-        "healthy": has_controller and not inactive and not full and not missing and not any(names.values()),
+        "healthy": has_controller and not any([cluster.is_stale, inactive, full, impaired, missing, *names.values()]),
         "controller_id": cluster.controller_id,
         "brokers": len(cluster.brokers),
         "inactive_brokers": inactive,
         "full_brokers": full,
+        "impaired_brokers": impaired,
+        "stale": cluster.is_stale,
         "partitions": len(rows),
         "under_replicated": names["under-replicated"],
         "offline": names["offline"],
@@ -319,7 +328,9 @@ async def _sees_every_topic(client: Client) -> bool:
 
 def _what_is_wrong(health: dict[str, object]) -> str:
     parts = [] if health["controller_id"] is not None else ["there is no active controller"]
+    parts += [STALE] if health.get("stale") else []
     for name, total, text in (
+        ("impaired_brokers", "", "impaired brokers"),
         ("inactive_brokers", "brokers", "inactive brokers"),
         ("full_brokers", "brokers", "brokers with a full disk"),
         ("offline", "partitions", "partitions without a leader"),
@@ -359,13 +370,14 @@ async def cluster_health(settings: Settings) -> None:
             "--operation describe --topic '*'`"
         )
     if not health["healthy"]:
+        is_impaired = bool(health["impaired_brokers"])
         raise CommandFailed(
             _what_is_wrong(health),
             exit_code=ExitCode.UNAVAILABLE,
             hint="for details, run `logcluster broker ls` and `logcluster partition ls --unhealthy`"
-            + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] else "")
+            + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] and not is_impaired else "")
             + ("; `logcluster queue describe GROUP` shows why a queue is stalled" if stalled else "")
-            + ("; `logcluster doctor` shows what to do about a broker's problem" if warnings else ""),
+            + ("; `logcluster doctor` shows what to do about a broker's problem" if warnings or is_impaired else ""),
         )
 
 

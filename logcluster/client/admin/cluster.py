@@ -393,6 +393,10 @@ class Admin:
 
     async def describe_cluster(self) -> ClusterFacts:
         """Return the cluster id, the active controller and the brokers, as reported by one broker."""
+        facts = await self._describe_cluster()
+        return await self._describe_cluster() if facts.is_stale else facts  # another broker is asked first now
+
+    async def _describe_cluster(self) -> ClusterFacts:
         response = await self._calls.ask(lambda stubs: stubs.metadata.GetMetadata, metadata_pb2.GetMetadataRequest())
         answer = answer_from_wire(response)
         self._context.cache.apply(answer)
@@ -401,6 +405,7 @@ class Admin:
             controller_id=answer.controller_id,
             metadata_offset=answer.metadata_offset,
             brokers=answer.brokers,
+            is_stale=response.stale,
         )
 
     async def describe_quorum(self) -> QuorumFacts:

@@ -38,6 +38,8 @@ class ClusterFacts:
     """The offset in the metadata log that this description reflects."""
     brokers: tuple[BrokerFacts, ...]
     """The registered brokers."""
+    is_stale: bool = False
+    """Whether the reporting broker has lost contact with the controller, so that this may be outdated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

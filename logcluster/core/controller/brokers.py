@@ -16,7 +16,7 @@ Sources: KIP-631 (lifecycle), KIP-841 (fenced replicas are not in sync), KIP-903
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from logcluster.core.controller.alter_partitions import check_broker_epoch
@@ -218,8 +218,8 @@ class Brokers:
             if not records and (reports := reports_in(request, self._state.image)):
                 records = self._bulk_changes.act_on_reports(broker.broker_id, reports)
             if not records and self._sessions.note_full(broker.broker_id, is_full=request.disk_full):
-                begun = BulkChangePurpose.MAKE_ROOM
-                records = self._bulk_changes.lead_where_there_is_room(broker.broker_id)
+                begun = BulkChangePurpose.HAND_OVER
+                records = self._bulk_changes.hand_over(broker.broker_id)
         records = [
             *self._note_machine(broker, request.machine),
             *self._note_external(broker, request.external),
@@ -342,16 +342,21 @@ class Brokers:
         record = UnregisterBrokerRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch)
         return Result(records=(record,), response=None)
 
-    def lapsed(self, *, now_ms: int) -> list[FenceBroker]:
+    def lapsed(self, *, now_ms: int, is_running: Callable[[int], bool]) -> list[FenceBroker]:
         """Unfenced brokers whose session is over, each with why."""
-        found: list[FenceBroker] = []
-        for broker_id, broker in self._state.image.brokers.items():
-            if broker.is_fenced:
-                continue
-            reason = self._sessions.lapse_reason(broker_id, now_ms=now_ms)
-            if reason is not None:
-                found.append(FenceBroker(broker_id=broker_id, broker_epoch=broker.broker_epoch, reason=reason))
+        found = [
+            FenceBroker(broker_id=broker_id, broker_epoch=broker.broker_epoch, reason=reason)
+            for broker_id, broker in self._state.image.brokers.items()
+            if not broker.is_fenced and (reason := self._sessions.lapse_reason(broker_id, now_ms=now_ms)) is not None
+        ]
+        if found and self.is_half_silent(now_ms):
+            return [one for one in found if self._sessions.has_exited(one.broker_id) or not is_running(one.broker_id)]
         return found
+
+    def is_half_silent(self, now_ms: int) -> bool:
+        """Whether half of the brokers miss heartbeats. If they are running, the fault is probably the controller's."""
+        unfenced = [broker_id for broker_id, broker in self._state.image.brokers.items() if not broker.is_fenced]
+        return 2 * sum(self._sessions.is_late(broker_id, now_ms=now_ms) for broker_id in unfenced) >= len(unfenced)
 
     def _find(self, broker_id: int) -> BrokerRegistration:
         broker = self._state.broker(broker_id)

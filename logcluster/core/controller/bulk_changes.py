@@ -20,7 +20,7 @@ from functools import cache
 from typing import Final
 
 from logcluster.core.controller.decision_cache import DecisionCache
-from logcluster.core.controller.leaders import leader_with_room
+from logcluster.core.controller.hand_over import hand_over
 from logcluster.core.controller.partitions import (
     NO_WISH,
     CopyState,
@@ -37,6 +37,7 @@ from logcluster.core.metadata.feature_levels import UNFINISHED_CHANGES_LEVEL
 from logcluster.core.metadata.records import MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.ids import TopicId
+from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
 from logcluster.model.probes import probe
 from logcluster.model.replica_reports import ReplicaReport
@@ -115,6 +116,7 @@ class BulkChanges:
         self._trust_synced_logs = trust_synced_logs
         self._bulk_changes: dict[tuple[BulkChangePurpose, int], BulkChange] = {}
         self._next_look_ms = now_ms + STALL_MS_MAX
+        self._next_hand_over_ms = now_ms
         self._has_looked_for_vacancies = False
 
     def live(
@@ -178,6 +180,7 @@ class BulkChanges:
             and (BulkChangePurpose.LEAVE, broker_id) not in self._bulk_changes
             and self._sessions.is_known(broker_id, now_ms=now_ms)
         ]
+        found += self._hand_overs_due(now_ms)
         if now_ms < self._next_look_ms:
             return found
         self._next_look_ms = now_ms + STALL_MS_MAX
@@ -330,24 +333,30 @@ class BulkChanges:
 
         return self._begin(BulkChangePurpose.DRAIN, broker_id, BulkChange(self._led_by(broker_id), begin_step))
 
-    def lead_where_there_is_room(self, broker_id: int) -> list[MetadataRecord]:
-        """A broker's disk is full, or is no longer: users' topics are led where they can be written, if anywhere."""
+    def hand_over(self, broker_id: int) -> list[MetadataRecord]:
+        """A broker is impaired, or its disk has become full or free: move work to where it can be done."""
 
         def begin_step() -> Change:
-            live = self.live()
-            return lambda partition: self._move_off_full_disk(partition, live)
+            live, rules, name = self.live(), cache(self.rules), self._state.topic_name
+            return lambda one: hand_over(one, live, rules(one.topic_id), is_internal=is_internal(name(one.topic_id)))
 
-        return self._begin(
-            BulkChangePurpose.MAKE_ROOM, broker_id, BulkChange(self._state.hosted_keys(broker_id), begin_step)
-        )
+        return self._begin(BulkChangePurpose.HAND_OVER, broker_id, BulkChange(self._led_first(broker_id), begin_step))
 
-    def _move_off_full_disk(self, partition: PartitionRegistration, live: LiveBrokers) -> PartitionChangeRecord | None:
-        successor = leader_with_room(partition, live, name=self._state.topic_name(partition.topic_id))
-        if successor is None:
-            return None
-        probe("controller.leadership.moved_off_full_disk")
-        wish = Wish(preferred=successor)
-        return self._elect(partition, live, wish, f"the disk of broker {partition.leader_id} is full")
+    def _hand_overs_due(self, now_ms: int) -> list[ContinueSweep]:
+        """Look again and again, because new partitions and followers that catch up make more replicas replaceable."""
+        if now_ms < self._next_hand_over_ms:
+            return []
+        found = [
+            ContinueSweep(purpose=BulkChangePurpose.HAND_OVER, broker_id=broker_id)
+            for broker_id, broker in self._state.image.brokers.items()
+            if broker.impairment
+            and broker.is_active
+            and self._state.in_sync_count(broker_id)
+            and (BulkChangePurpose.HAND_OVER, broker_id) not in self._bulk_changes
+        ]
+        if found:
+            self._next_hand_over_ms = now_ms + STALL_MS_MAX
+        return found
 
     def _elect(
         self, partition: PartitionRegistration, live: LiveBrokers, wish: Wish, reason: str
@@ -366,6 +375,8 @@ class BulkChanges:
         if purpose is BulkChangePurpose.FILL_VACANCIES and broker_id == ANY_BROKER:
             return self._fill_all_vacancies()
         broker = self._state.broker(broker_id)
+        if purpose is BulkChangePurpose.HAND_OVER and broker is not None and broker.impairment:
+            return self.hand_over(broker_id)
         if purpose is not BulkChangePurpose.LEAVE or broker is None or broker.is_active:
             return []
         probe("controller.sweep.inherited")

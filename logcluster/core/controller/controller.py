@@ -12,7 +12,7 @@ heartbeats reported. Sessions belong to one active term.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Final
@@ -26,6 +26,7 @@ from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX, BulkC
 from logcluster.core.controller.creation import PreparedTopics, prepare
 from logcluster.core.controller.gateways import check_gateway_registration
 from logcluster.core.controller.groups import alter_group_config
+from logcluster.core.controller.impairments import Impairments
 from logcluster.core.controller.leaders import Leaders
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves
 from logcluster.core.controller.reassignments import Reassignments
@@ -46,6 +47,7 @@ from logcluster.core.controller.requests import (
     ElectLeaders,
     FenceBroker,
     Heartbeat,
+    ImpairBroker,
     OtherAdminRequest,
     RebalanceLeaders,
     RegisterBroker,
@@ -60,6 +62,7 @@ from logcluster.core.controller.settings import alter_settings
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.controller.topics import Topics
 from logcluster.core.controller.upgrades import Upgrades, VoterLevels
+from logcluster.core.health.evidence import Symptom
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord, ProducerIdsRecord
@@ -142,6 +145,7 @@ class Controller:
             trust_synced_logs=trust,
         )
         self._brokers = Brokers(self.state, self.sessions, self._bulk_changes, cluster_id=config.cluster_id)
+        self._impairments = Impairments(self.state, now_ms=now_ms)
         changes_max = config.changes_per_entry_max
         self._topics = Topics(self.state, self.sessions, random, trust_synced_logs=trust, changes_max=changes_max)
         self._leaders = Leaders(
@@ -194,10 +198,8 @@ class Controller:
                 self._balancing.check_registration(request)
                 check_gateway_registration(self.state, request)
                 return self._brokers.register(request, now_ms=now_ms, index=index)
-            case FenceBroker():
-                return self._brokers.fence(request, index=index)
-            case ContinueSweep():
-                return self._brokers.continue_bulk_change(request, index=index)
+            case FenceBroker() | ImpairBroker() | ContinueSweep():
+                return self._handle_own(request, now_ms=now_ms, index=index)
             case CommitRemoteLog():
                 return commit_remote_log(request, self.state)
             case AllocateProducerIds():
@@ -208,6 +210,15 @@ class Controller:
                 return self._balancing.handle(request)
             case _:
                 return self._handle_admin(request, now_ms=now_ms, index=index)
+
+    def _handle_own(self, request: FenceBroker | ImpairBroker | ContinueSweep, *, now_ms: int, index: int) -> Result:
+        match request:
+            case FenceBroker():
+                return self._brokers.fence(request, index=index)
+            case ImpairBroker():
+                return self._impairments.handle(request, now_ms=now_ms)
+            case ContinueSweep():
+                return self._brokers.continue_bulk_change(request, index=index)
 
     def _handle_admin(self, request: OtherAdminRequest, *, now_ms: int, index: int) -> Result:
         match request:
@@ -262,9 +273,17 @@ class Controller:
         """
         return self.state.replay(records, index=index, term=term)
 
-    def due(self, now_ms: int) -> list[Request]:
-        """What the passing of time asks for: fencing of lapsed brokers, moves of leaderships. Handle each in turn."""
-        requests: list[Request] = [*self._brokers.lapsed(now_ms=now_ms), *self._bulk_changes.due(now_ms)]
+    def due(
+        self, now_ms: int, *, allowance_ms: int = 0, is_running: Callable[[int], bool] = lambda _: False
+    ) -> list[Request]:
+        """What the passing of time asks for: fencing of lapsed brokers, moves of leaderships. Handle each in turn.
+
+        Args:
+            allowance_ms: extends the sessions, because this node has been stalled itself.
+            is_running: whether a broker responds to the probes of some node.
+        """
+        lapsed = self._brokers.lapsed(now_ms=now_ms - allowance_ms, is_running=is_running)
+        requests: list[Request] = [*lapsed, *self._bulk_changes.due(now_ms)]
         rebalance = self._leaders.due(now_ms)
         if rebalance is not None:
             requests.append(rebalance)
@@ -272,6 +291,11 @@ class Controller:
         if completions is not None:
             requests.append(completions)
         return requests
+
+    def impairment_due(self, symptoms: Sequence[Symptom], *, controller_id: int, now_ms: int) -> ImpairBroker | None:
+        """The request that marks a broker as impaired, or clears the mark. It waits until brokers would learn of it."""
+        request = self._impairments.due(symptoms, controller_id=controller_id, now_ms=now_ms)
+        return None if request is None or self._brokers.is_half_silent(now_ms) else request
 
     def upgrade_due(self, voters: VoterLevels) -> UpgradeCluster | None:
         """The request that raises the feature level, once every node knows a newer one; None if that is left to people.

@@ -196,11 +196,8 @@ class Leaders:
 
         Users' topics are led where there is room for records, if there is anywhere.
         """
-        able = [
-            member
-            for member in partition.replicas
-            if member in partition.in_sync_replicas and member in live.active and member not in live.draining
-        ]
+        willing = live.active - live.draining - live.impaired
+        able = [member for member in partition.replicas if member in partition.in_sync_replicas and member in willing]
         if live.full and not is_internal(self._state.topic_name(partition.topic_id)):
             able = [member for member in able if member not in live.full] or able
         if not able or partition.leader_id is None:
@@ -216,13 +213,3 @@ class Leaders:
         return change_partition(
             partition, in_sync=partition.in_sync_replicas, live=live, rules=rules, wish=wish, reason=reason
         )
-
-
-def leader_with_room(partition: PartitionRegistration, live: LiveBrokers, *, name: str) -> int | None:
-    """Who can take over a user's partition whose leader has a full disk; None where nobody can, or there is no need."""
-    if partition.leader_id not in live.full or is_internal(name):
-        return None
-    for member in partition.replicas:
-        if member in partition.in_sync_replicas and member in live.active - live.draining - live.full:
-            return member
-    return None

@@ -66,6 +66,7 @@ class LiveBrokers:
         full: brokers whose disk is full; other brokers are preferred as leaders.
         damaged: replicas that cannot lead. Not needed if the leader stays in sync, because it then keeps leading.
         logs: what replicas hold, which may be less than their eligibility implies.
+        impaired: brokers with a faulty disk or link; even draining ones are preferred to them.
     """
 
     active: frozenset[int]
@@ -73,6 +74,7 @@ class LiveBrokers:
     damaged: DamagedReplicas = field(default_factory=dict)
     full: frozenset[int] = frozenset()
     logs: LogReports = field(default_factory=LogReports)
+    impaired: frozenset[int] = frozenset()
 
     @classmethod
     def of(
@@ -98,9 +100,11 @@ class LiveBrokers:
             active.discard(deactivated)
         if drained is not None:
             draining.add(drained)
+        impaired = frozenset(broker_id for broker_id, broker in brokers.items() if broker.impairment)
         if sessions is None:
-            return cls(frozenset(active), frozenset(draining))
-        return cls(frozenset(active), frozenset(draining), sessions.damaged, frozenset(sessions.full), sessions.logs)
+            return cls(frozenset(active), frozenset(draining), impaired=impaired)
+        full = frozenset(sessions.full)
+        return cls(frozenset(active), frozenset(draining), sessions.damaged, full, sessions.logs, impaired)
 
     def able_to_lead(self, partition: PartitionRegistration) -> frozenset[int]:
         """Active brokers, less those with a damaged copy; whoever is in sync has fetched a new one since it said so."""
@@ -170,7 +174,7 @@ def elect(
 ) -> Election:
     """Choose a leader in the order given at the top of this file; the leader is None when nobody qualifies."""
     active = live.able_to_lead(before)
-    if wish.preferred is not None and wish.preferred in in_sync and wish.preferred in active:
+    if wish.preferred is not None and wish.preferred in in_sync and wish.preferred in active - live.impaired:
         return Election(wish.preferred, in_sync)
     current = before.leader_id
     if current is not None and current != wish.avoid and current in in_sync and current in active:
@@ -205,7 +209,9 @@ def elect(
 
 
 def _most_wanted(candidates: list[int], live: LiveBrokers, wish: Wish) -> int:
-    return min(candidates, key=lambda member: (member == wish.avoid, member in live.draining, member in live.full))
+    return min(
+        candidates, key=lambda one: (one in live.impaired, one == wish.avoid, one in live.draining, one in live.full)
+    )
 
 
 def change_partition(

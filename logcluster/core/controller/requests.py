@@ -110,6 +110,14 @@ class FenceBroker:
     reason: str
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImpairBroker:
+    """The controller's own request to mark a broker as impaired or, without evidence, to clear the mark."""
+
+    broker_id: int
+    evidence: str
+
+
 class BulkChangePurpose(Enum):
     """The reason for a bulk change."""
 
@@ -117,7 +125,8 @@ class BulkChangePurpose(Enum):
     """A broker is no longer active."""
     FILL_VACANCIES = "fill-vacancies"
     DRAIN = "drain"
-    MAKE_ROOM = "make-room"
+    HAND_OVER = "hand-over"
+    """A broker is impaired, or its disk is full."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -437,6 +446,7 @@ Request = (
     RegisterBroker
     | Heartbeat
     | FenceBroker
+    | ImpairBroker
     | ContinueSweep
     | AlterPartitions
     | CommitRemoteLog

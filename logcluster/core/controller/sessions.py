@@ -173,6 +173,16 @@ class BrokerSessions:
         """Is the registered process believed to run? While connected, or until timeout, grace or proof end it."""
         return self.lapse_reason(broker_id, now_ms=now_ms) is None
 
+    def is_late(self, broker_id: int, *, now_ms: int) -> bool:
+        """Whether the broker is disconnected, or half of its session timeout has passed."""
+        session = self._sessions.get(broker_id)
+        return session is None or not session.is_connected or 2 * (now_ms - session.last_contact_ms) > self.timeout_ms
+
+    def has_exited(self, broker_id: int) -> bool:
+        """Whether a probe has found the broker's process gone."""
+        session = self._sessions.get(broker_id)
+        return session is None or session.is_gone
+
     def is_known(self, broker_id: int, *, now_ms: int) -> bool:
         """Did this controller hear from the broker, or is it surely not there?"""
         session = self._sessions.get(broker_id)

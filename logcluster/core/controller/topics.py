@@ -225,7 +225,7 @@ class Topics:
     def _place(self, count: int, replication_factor: int, topic: TopicImage | None = None) -> Iterator[tuple[int, ...]]:
         everybody = self._staying()
         usable = active = [broker for broker in everybody if broker.is_active]
-        settled = [broker for broker in usable if not broker.is_draining]
+        settled = [broker for broker in usable if not broker.is_draining and not broker.impairment]
         if len(settled) >= replication_factor:
             usable = settled
         roomy = [broker for broker in usable if broker.broker_id not in self._sessions.full]
@@ -237,7 +237,9 @@ class Topics:
         leaders = [
             broker
             for broker in usable
-            if broker.is_active and not broker.is_draining and broker.broker_id not in self._sessions.full
+            if broker.is_active
+            and not (broker.is_draining or broker.impairment)
+            and broker.broker_id not in self._sessions.full
         ] or active
         leader_ids = {broker.broker_id for broker in leaders}
         return place(

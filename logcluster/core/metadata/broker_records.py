@@ -56,4 +56,5 @@ def changed_broker(record: BrokerChangeRecord, before: BrokerRegistration | None
         is_drain_until_restart=is_draining and until_restart,
         machine=before.machine if record.machine is None else record.machine,
         external=before.external if record.external is None else record.external,
+        impairment=before.impairment if record.impairment is None else record.impairment,
     )

@@ -93,6 +93,8 @@ LEASES_LEVEL: Final = 3
 """From here on every broker keeps leases and de-duplicates by message ID; older ones would show hidden records."""
 TIERING_LEVEL: Final = 3
 """From here on every node knows which records are in the object store; older leaders could not serve them."""
+IMPAIRMENTS_LEVEL: Final = 4
+"""From here on a broker may be impaired; older leaders would take it back into their in-sync replicas."""
 UNCLEAN_EPOCH_LEVEL: Final = 4
 """From here on the metadata remembers unclean elections, so a follower can refuse any other loss of records."""
 
@@ -127,7 +129,15 @@ def _level_of_kind(record: MetadataRecord) -> int:
             return MQTT_ACLS_LEVEL if is_mqtt else RIGHTS_LEVEL
         case TopicRecord(name=name) if name.startswith(ONCE_INTERNAL_PREFIX) and not is_internal(name):
             return UNDERSCORES_LEVEL
-        case BrokerChangeRecord() if record.machine is not None or record.external is not None:
-            return MACHINES_LEVEL if record.external is None else EXTERNAL_ADDRESSES_LEVEL
+        case BrokerChangeRecord():
+            return _broker_change_level(record)
         case _:
             return FEATURE_LEVEL_MIN
+
+
+def _broker_change_level(record: BrokerChangeRecord) -> int:
+    if record.impairment is not None:
+        return IMPAIRMENTS_LEVEL
+    if record.external is not None:
+        return EXTERNAL_ADDRESSES_LEVEL
+    return FEATURE_LEVEL_MIN if record.machine is None else MACHINES_LEVEL

@@ -69,7 +69,13 @@ def registration_record(broker: BrokerRegistration) -> RegisterBrokerRecord:
 
 def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
     records: list[MetadataRecord] = [registration_record(broker)]
-    if broker.in_controlled_shutdown or broker.is_draining or broker.machine or broker.external.host:
+    if (
+        broker.in_controlled_shutdown
+        or broker.is_draining
+        or broker.machine
+        or broker.external.host
+        or broker.impairment
+    ):
         records.append(
             BrokerChangeRecord(
                 broker_id=broker.broker_id,
@@ -79,6 +85,7 @@ def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
                 drain_until_restart=broker.is_drain_until_restart,
                 machine=broker.machine or None,
                 external=broker.external if broker.external.host else None,
+                impairment=broker.impairment or None,
             )
         )
     return records

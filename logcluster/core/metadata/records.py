@@ -69,6 +69,7 @@ class BrokerChangeRecord:
     drain_until_restart: bool | None = None
     machine: str | None = None
     external: ExternalAddress | None = None
+    impairment: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -41,6 +41,8 @@ class BrokerRegistration:
     """For clients on external ports only. Nodes always use `host`."""
     is_gateway: bool = False
     """It serves clients, but never hosts a replica."""
+    impairment: str = ""
+    """The evidence of a faulty disk or link. If set, it leads and is in sync only where it cannot be replaced."""
 
     @property
     def is_active(self) -> bool:

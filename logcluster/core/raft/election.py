@@ -21,15 +21,26 @@ from logcluster.model.probes import probe
 _BACK_OFF_DOUBLINGS_MAX = 6
 
 
-def on_election_deadline(state: ReplicaState) -> None:
+def on_election_deadline(state: ReplicaState, allowance_ms: int) -> None:
     """The wait for a leader, or for a round of votes, is over."""
     role = state.role
     if isinstance(role, Leader) or role.election_deadline_ms is None or state.now_ms < role.election_deadline_ms:
+        return
+    if state.now_ms < role.election_deadline_ms + allowance_ms and _awaits_others(state):
         return
     if not state.may_campaign:
         state.become_follower(term=state.term, leader_id=None)
         return
     start_pre_vote(state)
+
+
+def _awaits_others(state: ReplicaState) -> bool:
+    """Whether the deadline limits a wait for a message, and is not a pause before the next attempt."""
+    if isinstance(state.role, PreCandidate | Candidate):
+        return not state.role.is_lost
+    if state.leader_id is None:
+        return state.hard_state.voted_for not in (None, state.own_id)
+    return isinstance(state.role, Follower) and not state.is_leader_suspected
 
 
 def on_peer_unreachable(state: ReplicaState, peer_id: int) -> None:

@@ -19,6 +19,9 @@ class Started:
 class Tick:
     """Time has passed; sent when `next_deadline_ms` is reached, harmless at any other time."""
 
+    allowance_ms: int = 0
+    """Extends the waits for other voters, because this one has been slow itself."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestReceived:

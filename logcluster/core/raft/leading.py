@@ -165,13 +165,14 @@ def on_snapshot_failed(leader: Leader, peer_id: int) -> None:
         progress.lost()
 
 
-def on_leader_deadline(state: ReplicaState, leader: Leader) -> None:
+def on_leader_deadline(state: ReplicaState, leader: Leader, allowance_ms: int) -> None:
     """Step down without a majority or with a stuck disk; otherwise say that the leader lives."""
     if state.now_ms < leader.heartbeat_deadline_ms:
         return
     leader.heartbeat_deadline_ms = state.now_ms + state.config.heartbeat_ms
-    if not _hears_majority(state, leader) or _is_disk_stuck(state):
-        if _hears_majority(state, leader):
+    hears_majority = _hears_majority(state, leader, allowance_ms)
+    if not hears_majority or _is_disk_stuck(state, allowance_ms):
+        if hears_majority:
             probe("raft.leader.resigned_with_stuck_disk")
         else:
             probe("raft.leader.resigned_without_majority")
@@ -184,7 +185,7 @@ def on_leader_deadline(state: ReplicaState, leader: Leader) -> None:
     if voters is not None:
         change_voters(state, leader, voters)
     for progress in leader.peers.values():
-        progress.expire(now_ms=state.now_ms, request_timeout_ms=state.config.request_timeout_ms)
+        progress.expire(now_ms=state.now_ms, request_timeout_ms=state.config.request_timeout_ms + allowance_ms)
         send_appends(state, progress)
         _send_heartbeat(state, progress)
     advance_commit(state, leader)
@@ -308,8 +309,8 @@ def _send_snapshot(state: ReplicaState, progress: Progress) -> None:
     state.send(progress.peer.node_id, request)
 
 
-def _hears_majority(state: ReplicaState, leader: Leader) -> bool:
-    oldest_ms = state.now_ms - state.config.check_quorum_ms
+def _hears_majority(state: ReplicaState, leader: Leader, allowance_ms: int) -> bool:
+    oldest_ms = state.now_ms - state.config.check_quorum_ms - allowance_ms
     heard = sum(
         voter.node_id == state.node_id
         or ((progress := leader.progress_of(voter)) is not None and progress.last_contact_ms >= oldest_ms)
@@ -318,7 +319,11 @@ def _hears_majority(state: ReplicaState, leader: Leader) -> bool:
     return heard >= majority(len(state.voters.current))
 
 
-def _is_disk_stuck(state: ReplicaState) -> bool:
+def _is_disk_stuck(state: ReplicaState, allowance_ms: int) -> bool:
     since_ms = state.durability.oldest_pending_since_ms()
     is_alone = len(state.voters.current) == 1
-    return since_ms is not None and not is_alone and state.now_ms - since_ms > state.config.disk_stall_ms_max
+    return (
+        since_ms is not None
+        and not is_alone
+        and state.now_ms - since_ms > state.config.disk_stall_ms_max + allowance_ms
+    )

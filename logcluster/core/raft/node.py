@@ -159,6 +159,11 @@ class RaftNode:
     def role_name(self) -> str:
         return type(self._state.role).__name__
 
+    def pending_write_ms(self, now_ms: int) -> int:
+        """The age of the oldest write that is not on disk yet, or 0."""
+        since_ms = self._state.durability.oldest_pending_since_ms()
+        return 0 if since_ms is None else now_ms - since_ms
+
     def peer_match_indexes(self) -> dict[int, int]:
         """On a leader, how far each peer's durable log is known to match; empty elsewhere."""
         role = self._state.role
@@ -223,13 +228,13 @@ class RaftNode:
                 election.count_own_vote(state)
                 if isinstance(state.role, Leader):
                     leading.advance_commit(state, state.role)
-            case Tick():
+            case Tick(allowance_ms=allowance_ms):
                 if isinstance(state.role, Leader):
-                    leading.on_leader_deadline(state, state.role)
+                    leading.on_leader_deadline(state, state.role, allowance_ms)
                 elif state.census is not None:
                     bootstrap.on_deadline(state)
                 else:
-                    election.on_election_deadline(state)
+                    election.on_election_deadline(state, allowance_ms)
             case PeerUnreachable(peer_id=peer_id):
                 election.on_peer_unreachable(state, peer_id)
             case Started():

@@ -6,7 +6,7 @@ Replica.scala (behavior only).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from enum import Enum
 
@@ -94,6 +94,7 @@ class LeaderSettings:
     Args:
         active_broker_epochs: the registration epochs of the brokers that are neither fenced nor shutting down. This is
             a live view that the caller keeps up to date.
+        impaired: the brokers that join the ISR only while it is too small; also a live view.
     """
 
     local_broker_id: int
@@ -101,3 +102,4 @@ class LeaderSettings:
     min_in_sync_replicas: int
     replica_lag_time_ms_max: int
     active_broker_epochs: Mapping[int, int]
+    impaired: Container[int] = ()

@@ -68,6 +68,7 @@ class LeaderState:
         "_backoff_until_ms",
         "_doubtful",
         "_has_unknown_outcome",
+        "_impaired",
         "_in_sync_remotes",
         "_outsiders",
         "_pending",
@@ -120,6 +121,7 @@ class LeaderState:
         self.min_in_sync_replicas = settings.min_in_sync_replicas
         self.replica_lag_time_ms_max = settings.replica_lag_time_ms_max
         self._active = settings.active_broker_epochs
+        self._impaired = settings.impaired
         self._pending: IsrProposal | None = None
         self._has_unknown_outcome = False
         self._doubtful: tuple[int, ...] = ()
@@ -349,6 +351,8 @@ class LeaderState:
 
     def _is_eligible(self, remote: ReplicaProgress) -> bool:
         """Not fenced, not shutting down, and the process that reports is the registered one (KIP-841, KIP-903)."""
+        if remote.broker_id in self._impaired and not self.is_under_min:
+            return False
         return remote.broker_epoch is not None and self._active.get(remote.broker_id) == remote.broker_epoch
 
     def _is_in_time(self, remote: ReplicaProgress, now_ms: int) -> bool:

@@ -40,6 +40,7 @@ def is_suitable(broker: BrokerRegistration | None, in_sync_replicas: Sequence[in
         and broker.broker_id in in_sync_replicas
         and broker.is_active
         and not broker.is_draining
+        and not broker.impairment
         and (broker.kafka_port > 0 or not client.is_kafka)
         and (bool(broker.external.host) or not client.is_external)
     )

@@ -97,6 +97,8 @@ class LaneChannel:
         self.endpoint = endpoint
         self.options = options or LaneOptions()
         self.scope = TaskScope(f"lane-channel-{endpoint}")
+        self.was_closed_by_peer = False
+        """Whether the last connection ended in an orderly way, and not by a reset or a timeout."""
         self._clock = clock
         self._ssl = ssl
         self._connect_timeout_ms = connect_timeout_ms
@@ -121,6 +123,17 @@ class LaneChannel:
         """Whether a connection is established that takes new calls."""
         connection = self._connection
         return connection is not None and not connection.is_closed and not connection.is_draining
+
+    @property
+    def received_bytes(self) -> int:
+        """The total that the current connection has received."""
+        return 0 if self._connection is None else self._connection.received_bytes
+
+    def reset(self, error: Exception) -> None:
+        """Fail all calls, as a broken connection would. The next call connects again."""
+        self._refuse_waiting(error)
+        for connection in list(self._connections):
+            connection.fail(error)
 
     async def connect(self) -> None:
         """Have a connection, now.
@@ -458,6 +471,7 @@ class LaneChannel:
             self._refused_until = self.loop_time() + CONNECTION_LIMIT_PAUSE_MS / 1000
         if connection in self._connections:
             del self._connections[connection]
+            self.was_closed_by_peer = error is None
             if self._on_disconnect is not None:
                 self._on_disconnect(error)
 

@@ -174,6 +174,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         self.write_waiters: list[asyncio.Future[None]] = []
         self.heard_at = self.loop.time()
         """When the peer was heard last (loop time)."""
+        self.received_bytes = 0
         self._watched_from = 0.0
         self._is_pinged = False
         self._life_timer: asyncio.TimerHandle | None = None
@@ -219,6 +220,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         if self.is_closed:
             return
         self.heard_at = self.loop.time()
+        self.received_bytes += nbytes
         # What is said here at once leaves at once, in one write: that spares a turn of the event loop.
         is_last = not self._flush_is_due
         self._flush_is_due = True

@@ -156,20 +156,20 @@ class _Run:
         controllers = [machine.node.controller for machine in self.world.nodes.values() if machine.node is not None]
         images = [self._view.image(), *(one.committed for one in controllers if one is not None)]
         brokers = max(images, key=lambda image: image.offset).brokers
-        fenced = {broker_id for broker_id, broker in brokers.items() if broker.is_fenced}
+        fenced = {broker_id for broker_id, broker in brokers.items() if broker.is_fenced or broker.impairment}
         if fenced != self._fenced:
             self.world.timeline.note("fenced", brokers=sorted(fenced))
             self.result.fenced += sorted(fenced - self._fenced)
             self._fenced = fenced
             if len(fenced) > 1:
-                self.find("several-fenced", f"brokers {sorted(fenced)} were fenced at the same time")
+                self.find("several-fenced", f"brokers {sorted(fenced)} were fenced or impaired at the same time")
 
     def _check_changes(self) -> None:
         result = self.result
         if healthy := sorted(set(result.fenced) - set(result.faulty)):
-            self.find("healthy-fenced", f"brokers {healthy} were fenced")
+            self.find("healthy-fenced", f"brokers {healthy} were fenced or impaired")
         if len(result.fenced) > CHANGES_MAX:
-            self.find("fencings", f"brokers were fenced {len(result.fenced)} times")
+            self.find("fencings", f"brokers were fenced or impaired {len(result.fenced)} times")
         if result.controller_changes > (CHANGES_MAX if result.faulty else 0):
             self.find("controller-changes", f"{result.controller_changes} elections took place")
 

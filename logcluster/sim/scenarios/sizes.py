@@ -13,8 +13,8 @@ from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.workload.expensive import EXPENSIVE_NAMES, ExpensiveRequests
 
 PARTITION_COUNT: Final = 400
-WORK_FACTOR: Final = 60
-"""So the roles of that many partitions take 1.2 s: as those of 24,000 on a real machine."""
+WORK_FACTOR: Final = 90
+"""So the roles of that many partitions take 1.8 s: as those of 36,000 on a real machine."""
 
 
 async def _large_topic(stage: Stage) -> None:

@@ -46,6 +46,7 @@ ADMIN: Final = "client-admin"
 SETTINGS: Final[Mapping[str, Any]] = {
     "broker.leader_rebalance_interval_ms": 600_000,  # leaders move when the script says so
     "broker.replica_lag_time_max_ms": 600_000,  # and so do in-sync sets
+    "broker.impairment_timeout_ms": 600_000,
 }
 
 

@@ -149,7 +149,7 @@ def test_a_broker_that_is_cut_off_from_the_controller_alone_learns_it_from_the_o
         cut_off, other = sorted(cluster.nodes.keys() - {controller_id})
         cut(cluster, cut_off, [controller_id])
         await asyncio.sleep(10)
-        assert watch_of(cluster, cut_off).is_isolated() and other in watch_of(cluster, cut_off).rivals
+        assert watch_of(cluster, cut_off).is_isolated() and other in watch_of(cluster, cut_off).successors
         assert not watch_of(cluster, other).is_isolated()
 
     run(script)
@@ -165,7 +165,7 @@ def test_the_survivor_of_a_majority_that_is_down_keeps_its_clients_and_its_produ
                 cluster.nodes[broker_id].crash()
             with pytest.raises(LogClusterError):
                 await producer.send("t", b"during")
-        assert not watch_of(cluster, 0).is_isolated() and not watch_of(cluster, 0).rivals
+        assert not watch_of(cluster, 0).is_isolated() and not watch_of(cluster, 0).successors
 
     run(script)
     assert caplog.text.count("cannot write to t-0 for 10 s, retrying") == 1
@@ -178,7 +178,7 @@ def test_brokers_keep_their_clients_while_a_controller_that_hangs_is_replaced():
         others = [watch_of(cluster, broker_id) for broker_id in cluster.nodes.keys() - {controller_id}]
         for _ in range(200):
             await asyncio.sleep(0.1)
-            assert not any(watch.rivals for watch in others)
+            assert not any(watch.successors for watch in others)
         cluster.nodes[controller_id].resume()
 
     run(script, settings={"quorum.election_timeout_ms": 4_000})

@@ -188,6 +188,13 @@ groups:
         annotations:
           summary: "The scrub found damage in {{ $value }} replicas on {{ $labels.instance }} that are not repaired yet"
           runbook: docs/reference/runbooks.md#logclusterscrubdamage
+      - alert: LogClusterBrokerImpaired
+        expr: max by (broker_id, evidence) (logcluster_broker_impaired) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.broker_id }} is impaired: {{ $labels.evidence }}"
+          runbook: docs/reference/runbooks.md#logclusterbrokerimpaired
       - alert: LogClusterClockSkew
         expr: abs(logcluster_clock_skew_seconds) > 5
         for: 1m
@@ -198,6 +205,7 @@ groups:
       - alert: LogClusterFlushSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le) (rate(logcluster_log_flush_duration_seconds_bucket[5m]))) > 1
+          or max by (instance) (logcluster_disk_slow_seconds) > 1
         for: 10m
         labels: {severity: warning}
         annotations:

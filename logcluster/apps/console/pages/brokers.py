@@ -62,6 +62,7 @@ def state_badge(broker: BrokerRow, observation: Observation) -> tuple[str, str]:
         (observation.error is not None, "Unknown", ""),
         (not broker.reachable, "Not responding", "danger"),
         (broker.state == "shutting-down", "Shutting down", "warning"),
+        (facts.impairment, "Impaired", "danger"),
         (broker.state != "active", broker.state.capitalize(), "danger"),
         (broker.log_directory_failed, "Disk failed", "danger"),
         (facts.is_disk_full or broker.log_directory_full, "Disk full", "danger"),

@@ -16,7 +16,6 @@ from logcluster.core.coordinators.groups.share_groups import (
 from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicPartition
 from logcluster.model.names import check_group_id
-from logcluster.runtime.clock import Clock
 
 
 class LocalShareMembers(Listener):
@@ -36,14 +35,14 @@ class LocalShareMembers(Listener):
         runtime: CoordinatorRuntime,
         *,
         topics: Callable[[], Topics],
-        clock: Clock,
+        now_ms: Callable[[], int],
         heartbeat_interval_ms: int,
     ) -> None:
         self.heartbeat_interval_ms = heartbeat_interval_ms
         self._groups = groups
         self._runtime = runtime
         self._topics = topics
-        self._clock = clock
+        self._now_ms = now_ms
         runtime.listen(self)
 
     def heartbeat(self, request: ShareHeartbeat) -> ShareHeartbeatResult:
@@ -55,7 +54,7 @@ class LocalShareMembers(Listener):
             LogClusterError: as `ShareGroups.heartbeat`.
         """
         self._require_coordinator(request.group)
-        return self._groups.heartbeat(request, self._topics(), self._clock.monotonic_ms())
+        return self._groups.heartbeat(request, self._topics(), self._now_ms())
 
     def members(self, group: str) -> list[ShareMember]:
         """Who is there, by id.
@@ -64,7 +63,7 @@ class LocalShareMembers(Listener):
             InvalidGroupId, NotCoordinator, CoordinatorNotAvailable: as `heartbeat`.
         """
         self._require_coordinator(group)
-        return self._groups.members(group, self._clock.monotonic_ms())
+        return self._groups.members(group, self._now_ms())
 
     def is_coordinated(self, group: str) -> bool:
         """Whether it is this broker's."""
@@ -76,7 +75,7 @@ class LocalShareMembers(Listener):
 
     def groups(self) -> list[str]:
         """Groups with members that this broker coordinates, by name."""
-        return self._groups.groups(self._clock.monotonic_ms())
+        return self._groups.groups(self._now_ms())
 
     def _require_coordinator(self, group: str) -> None:
         check_group_id(group)

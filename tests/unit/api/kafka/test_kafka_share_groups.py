@@ -79,7 +79,7 @@ class World:
             ShareGroups(session_timeout_ms=600_000, members_max=10),
             runtime,
             topics=CurrentTopics(lambda: image),
-            clock=SystemClock(),
+            now_ms=SystemClock().monotonic_ms,
             heartbeat_interval_ms=2_000,
         )
         queues: Any = self

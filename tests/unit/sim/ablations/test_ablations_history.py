@@ -185,6 +185,7 @@ async def test_new_epoch_after_restart_is_also_asked_of_the_broker() -> None:
             _broker_epoch=lambda: 11,
             _replica_lag_time_ms_max=1000,
             _active_broker_epochs={},
+            _impaired=[],
             _isr_updates=SimpleNamespace(request=lambda _: None),
             _events=SimpleNamespace(led=lambda _: None),
             _hosted=SimpleNamespace(on_leadership=lambda _: None),

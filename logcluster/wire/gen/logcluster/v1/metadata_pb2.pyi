@@ -131,6 +131,7 @@ class GetMetadataResponse(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     LEADERS_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
+    STALE_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     controller_id: _builtins.int
     """Absent while there is no active controller."""
@@ -142,6 +143,8 @@ class GetMetadataResponse(_message.Message):
     """The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it, and
     before 0.14.0.
     """
+    stale: _builtins.bool
+    """True if this broker has lost contact with the controller. Another one may know newer metadata."""
     @_builtins.property
     def brokers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Broker]: ...
     @_builtins.property
@@ -160,10 +163,11 @@ class GetMetadataResponse(_message.Message):
         topics: _abc.Iterable[Global___Topic] | None = ...,
         leaders: _abc.Iterable[Global___TopicLeaders] | None = ...,
         time_ms: _builtins.int = ...,
+        stale: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "controller_id", b"controller_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "leaders", b"leaders", "metadata_offset", b"metadata_offset", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "brokers", b"brokers", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "leaders", b"leaders", "metadata_offset", b"metadata_offset", "stale", b"stale", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
@@ -190,6 +194,7 @@ class Broker(_message.Message):
     EXTERNAL_FIELD_NUMBER: _builtins.int
     IS_EXTERNAL_FIELD_NUMBER: _builtins.int
     GATEWAY_FIELD_NUMBER: _builtins.int
+    IMPAIRMENT_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     host: _builtins.str
     """The host and ports that this client should use; see `is_external`."""
@@ -215,6 +220,10 @@ class Broker(_message.Message):
     """
     gateway: _builtins.bool
     """True if the broker serves clients, but never hosts a replica."""
+    impairment: _builtins.str
+    """If not empty, the evidence of a faulty disk or link, because of which the broker leads only
+    what no other broker can.
+    """
     @_builtins.property
     def external(self) -> Global___ExternalAddress:
         """Absent if the broker has no external ports."""
@@ -237,10 +246,11 @@ class Broker(_message.Message):
         external: Global___ExternalAddress | None = ...,
         is_external: _builtins.bool = ...,
         gateway: _builtins.bool = ...,
+        impairment: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["external", b"external"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "decommissioning", b"decommissioning", "disk_full", b"disk_full", "external", b"external", "gateway", b"gateway", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "is_external", b"is_external", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "machine", b"machine", "rack", b"rack", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "decommissioning", b"decommissioning", "disk_full", b"disk_full", "external", b"external", "gateway", b"gateway", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "impairment", b"impairment", "is_external", b"is_external", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "machine", b"machine", "rack", b"rack", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -27,19 +27,92 @@ class ProbeRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    REPORT_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
+    padding: _builtins.bytes
+    """Tests whether large packets pass. The response is padded too."""
+    @_builtins.property
+    def report(self) -> Global___NodeReport:
+        """The sender's report. The response then has only `node_id`, `report` and `padding`."""
+
     def __init__(
         self,
         *,
         cluster_id: _builtins.str = ...,
+        report: Global___NodeReport | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "padding", b"padding", "report", b"report"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProbeRequest: _TypeAlias = ProbeRequest  # noqa: Y015
+
+@_typing.final
+class NodeReport(_message.Message):
+    """What a node has observed of its disk and its peers."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    REACHED_FIELD_NUMBER: _builtins.int
+    FAILING_FIELD_NUMBER: _builtins.int
+    DISK_SLOW_MS_FIELD_NUMBER: _builtins.int
+    HAS_CONTROLLER_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.int
+    disk_slow_ms: _builtins.int
+    """For how long its syncs have been slow, or 0."""
+    has_controller: _builtins.bool
+    """As in `ProbeResponse`."""
+    @_builtins.property
+    def reached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The peers that respond to its probes."""
+
+    @_builtins.property
+    def failing(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailingLink]: ...
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.int = ...,
+        reached: _abc.Iterable[_builtins.int] | None = ...,
+        failing: _abc.Iterable[Global___FailingLink] | None = ...,
+        disk_slow_ms: _builtins.int = ...,
+        has_controller: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_slow_ms", b"disk_slow_ms", "failing", b"failing", "has_controller", b"has_controller", "node_id", b"node_id", "reached", b"reached"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NodeReport: _TypeAlias = NodeReport  # noqa: Y015
+
+@_typing.final
+class FailingLink(_message.Message):
+    """A peer that has not responded to probes for some time."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    FAILING_MS_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.int
+    failing_ms: _builtins.int
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.int = ...,
+        failing_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failing_ms", b"failing_ms", "node_id", b"node_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FailingLink: _TypeAlias = FailingLink  # noqa: Y015
 
 @_typing.final
 class ProbeResponse(_message.Message):
@@ -55,6 +128,8 @@ class ProbeResponse(_message.Message):
     IS_CONTROLLER_FIELD_NUMBER: _builtins.int
     HAS_CONTROLLER_FIELD_NUMBER: _builtins.int
     CLOCKS_FIELD_NUMBER: _builtins.int
+    REPORT_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     incarnation_id: _builtins.bytes
@@ -65,6 +140,7 @@ class ProbeResponse(_message.Message):
     """True if the node has the controller role."""
     has_controller: _builtins.bool
     """True if the node is a broker whose heartbeats the controller answers."""
+    padding: _builtins.bytes
     @_builtins.property
     def voters(self) -> _raft_pb2.VoterSet:
         """The voters and their addresses. Set only by nodes with the controller role."""
@@ -73,6 +149,8 @@ class ProbeResponse(_message.Message):
     def clocks(self) -> Global___NodeClocks:
         """Absent if the node does not take part in the cluster time."""
 
+    @_builtins.property
+    def report(self) -> Global___NodeReport: ...
     def __init__(
         self,
         *,
@@ -86,10 +164,12 @@ class ProbeResponse(_message.Message):
         is_controller: _builtins.bool = ...,
         has_controller: _builtins.bool = ...,
         clocks: Global___NodeClocks | None = ...,
+        report: Global___NodeReport | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "controller_id", b"controller_id", "voters", b"voters"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "controller_id", b"controller_id", "report", b"report", "voters", b"voters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "term", b"term", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "padding", b"padding", "report", b"report", "term", b"term", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015
@@ -312,6 +392,7 @@ class BrokerSessionRequest(_message.Message):
     TORN_LOGS_FIELD_NUMBER: _builtins.int
     HAS_UNVERIFIED_LOGS_FIELD_NUMBER: _builtins.int
     REPLICA_REPORTS_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_offset: _builtins.int
@@ -340,6 +421,10 @@ class BrokerSessionRequest(_message.Message):
     """True if the broker's setting tiering.url is empty."""
     has_unverified_logs: _builtins.bool
     """True if some replica has not been in sync since an unclean start. Older releases omit it."""
+    padding: _builtins.bytes
+    """In the first message of a session, so that a path which drops large packets does not get the
+    broker unfenced on every new connection. The first response is then padded too.
+    """
     @_builtins.property
     def failed_replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedReplica]:
         """Replicas that went offline because their log is damaged. They neither lead nor count as holding
@@ -393,10 +478,11 @@ class BrokerSessionRequest(_message.Message):
         torn_logs: _abc.Iterable[Global___TornLog] | None = ...,
         has_unverified_logs: _builtins.bool | None = ...,
         replica_reports: _abc.Iterable[Global___ReplicaReport] | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "external", b"external", "has_unverified_logs", b"has_unverified_logs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "padding", b"padding", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__has_unverified_logs: _TypeAlias = _typing.Literal["has_unverified_logs"]  # noqa: Y015
     _WhichOneofArgType__has_unverified_logs: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs"]  # noqa: Y015
@@ -545,6 +631,7 @@ class BrokerSessionResponse(_message.Message):
     FULL_BROKERS_FIELD_NUMBER: _builtins.int
     EXHAUSTED_PREFIXES_FIELD_NUMBER: _builtins.int
     RESERVED_PREFIXES_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
     is_fenced: _builtins.bool
     may_shut_down: _builtins.bool
     """True when the controlled shutdown is complete and the broker may exit."""
@@ -552,6 +639,7 @@ class BrokerSessionResponse(_message.Message):
     commit_index: _builtins.int
     sequence: _builtins.int
     """The sequence number of the last heartbeat received."""
+    padding: _builtins.bytes
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataEntry]:
         """Committed metadata entries, starting at the broker's offset."""
@@ -587,10 +675,11 @@ class BrokerSessionResponse(_message.Message):
         full_brokers: _abc.Iterable[_builtins.int] | None = ...,
         exhausted_prefixes: _abc.Iterable[_builtins.str] | None = ...,
         reserved_prefixes: _abc.Iterable[_builtins.str] | None = ...,
+        padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "exhausted_prefixes", b"exhausted_prefixes", "full_brokers", b"full_brokers", "is_fenced", b"is_fenced", "may_shut_down", b"may_shut_down", "reserved_prefixes", b"reserved_prefixes", "sequence", b"sequence", "snapshot", b"snapshot", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "entries", b"entries", "exhausted_prefixes", b"exhausted_prefixes", "full_brokers", b"full_brokers", "is_fenced", b"is_fenced", "may_shut_down", b"may_shut_down", "padding", b"padding", "reserved_prefixes", b"reserved_prefixes", "sequence", b"sequence", "snapshot", b"snapshot", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

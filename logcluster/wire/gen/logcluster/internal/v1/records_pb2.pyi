@@ -490,6 +490,7 @@ class BrokerChangeRecord(_message.Message):
     DRAIN_UNTIL_RESTART_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
     EXTERNAL_FIELD_NUMBER: _builtins.int
+    IMPAIRMENT_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     fenced: _builtins.bool
@@ -501,6 +502,8 @@ class BrokerChangeRecord(_message.Message):
     """The name of the broker's machine. If empty, the address identifies the machine. Requires
     feature level 2.
     """
+    impairment: _builtins.str
+    """Why the broker is impaired; empty if it no longer is. Requires feature level 4."""
     @_builtins.property
     def external(self) -> _metadata_pb2.ExternalAddress:
         """The broker's external address. An empty host removes it. Requires feature level 3."""
@@ -516,10 +519,11 @@ class BrokerChangeRecord(_message.Message):
         drain_until_restart: _builtins.bool | None = ...,
         machine: _builtins.str | None = ...,
         external: _metadata_pb2.ExternalAddress | None = ...,
+        impairment: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "external", b"external", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_impairment", b"_impairment", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "external", b"external", "fenced", b"fenced", "impairment", b"impairment", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "external", b"external", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart", "_draining", b"_draining", "_fenced", b"_fenced", "_impairment", b"_impairment", "_in_controlled_shutdown", b"_in_controlled_shutdown", "_machine", b"_machine", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "drain_until_restart", b"drain_until_restart", "draining", b"draining", "external", b"external", "fenced", b"fenced", "impairment", b"impairment", "in_controlled_shutdown", b"in_controlled_shutdown", "machine", b"machine"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__drain_until_restart: _TypeAlias = _typing.Literal["drain_until_restart"]  # noqa: Y015
     _WhichOneofArgType__drain_until_restart: _TypeAlias = _typing.Literal["_drain_until_restart", b"_drain_until_restart"]  # noqa: Y015
@@ -527,6 +531,8 @@ class BrokerChangeRecord(_message.Message):
     _WhichOneofArgType__draining: _TypeAlias = _typing.Literal["_draining", b"_draining"]  # noqa: Y015
     _WhichOneofReturnType__fenced: _TypeAlias = _typing.Literal["fenced"]  # noqa: Y015
     _WhichOneofArgType__fenced: _TypeAlias = _typing.Literal["_fenced", b"_fenced"]  # noqa: Y015
+    _WhichOneofReturnType__impairment: _TypeAlias = _typing.Literal["impairment"]  # noqa: Y015
+    _WhichOneofArgType__impairment: _TypeAlias = _typing.Literal["_impairment", b"_impairment"]  # noqa: Y015
     _WhichOneofReturnType__in_controlled_shutdown: _TypeAlias = _typing.Literal["in_controlled_shutdown"]  # noqa: Y015
     _WhichOneofArgType__in_controlled_shutdown: _TypeAlias = _typing.Literal["_in_controlled_shutdown", b"_in_controlled_shutdown"]  # noqa: Y015
     _WhichOneofReturnType__machine: _TypeAlias = _typing.Literal["machine"]  # noqa: Y015
@@ -537,6 +543,8 @@ class BrokerChangeRecord(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__draining) -> _WhichOneofReturnType__draining | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__fenced) -> _WhichOneofReturnType__fenced | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__impairment) -> _WhichOneofReturnType__impairment | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__in_controlled_shutdown) -> _WhichOneofReturnType__in_controlled_shutdown | None: ...
     @_typing.overload

@@ -1,0 +1,1 @@
+"""What the nodes report about each other and about their disks, and which node that implicates. Pure."""

@@ -1,0 +1,155 @@
+"""P12: one lasting fault for each mechanism, and what operators are told. `scripts/test --full` runs all cases."""
+
+import grpc
+import pytest
+
+from logcluster.cli.admin.brokers import _health, _what_is_wrong
+from logcluster.overview.cluster_checks import broker_states
+from logcluster.sim.lasting import faults
+from logcluster.sim.lasting.run import run_case
+from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.wire.gen.logcluster.internal.v1.controller_pb2 import ProbeRequest
+from logcluster.wire.gen.logcluster.internal.v1.controller_pb2_grpc import NodeServiceStub
+
+
+def findings(case):
+    return [(one.name, one.detail) for one in run_case(case, hold_ms=12_000).findings]
+
+
+def test_an_unreachable_controller_resigns():
+    assert findings("three/inbound-drop/controller") == []
+
+
+@pytest.mark.medium
+def test_a_cut_link_costs_one_broker():
+    assert findings("three/cut/voter-voter") == []
+
+
+@pytest.mark.medium
+def test_a_slow_disk_delays_nobody():
+    assert findings("three/slow-disk/voter") == []
+
+
+@pytest.mark.medium
+def test_a_rejected_broker_sends_its_clients_away():
+    assert findings("three/isolated-reject/voter") == []
+
+
+@pytest.mark.medium
+def test_workers_leave_a_broker_that_cannot_store_their_outcomes():
+    assert findings("three/outbound-drop/voter") == []
+
+
+@pytest.mark.medium
+def test_a_frozen_cluster_continues_unchanged():
+    assert findings("three/all-frozen/all") == []
+
+
+def play(script, brokers=3):
+    stage = Stage(1, StageOptions(brokers=brokers, settings={"broker.impairment_timeout_ms": 2_500}))
+
+    async def main():
+        await stage.begin()
+        await stage.create_topic("t", range(brokers))
+        await stage.sleep(2_000)
+        await script(stage)
+
+    try:
+        stage.world.run(main)
+    finally:
+        stage.close()
+    assert stage.findings == []
+
+
+def test_the_culprit_is_named_stays_out_of_sync_and_returns():
+    async def script(stage):
+        culprit = stage.others(stage.controller())[0]
+        faults.inject(stage.world, faults.FAULTS["inbound-reject"], [culprit])
+        await stage.sleep(7_000)
+        evidence = "nodes {}, {} cannot reach it".format(*stage.others(culprit))
+        assert f"impaired brokers: {culprit} ({evidence})" in _what_is_wrong(await stage.ask(_health))
+        brokers = await stage.ask(lambda client: client.admin.list_brokers())
+        assert [evidence in repr(check) for check in broker_states(brokers)] == [one == culprit for one in range(3)]
+        for node_id in range(3):
+            facts = stage.machine(node_id).node.observer.facts()
+            assert (bool(facts.reasons), facts.warnings) == (node_id == culprit, ())
+
+        before = stage.partition("t")
+        await stage.sleep(5_000)
+        assert stage.partition("t") == before
+        faults.repair(stage.world)
+        await stage.wait_until(lambda: stage.in_sync("t") == (0, 1, 2), "it is back")
+
+    play(script)
+
+
+def test_an_impaired_broker_truncates_only_when_it_is_needed():
+    async def script(stage):
+        culprit, other = stage.others(stage.controller())
+        await stage.create_topic("u", [culprit, other, stage.controller()])
+        writer = await stage.writer(acks=1, idempotent=False)
+        await stage.send(writer, "u")
+        await stage.sleep(100)
+        faults.inject(stage.world, faults.FAULTS["inbound-reject"], [culprit])
+        await stage.send(writer, "u")
+        await stage.sleep(8_000)
+        assert (stage.log_end(culprit, "u"), stage.log_end(other, "u")) == (2, 1)
+        await stage.ask(lambda client: client.admin.alter_topic("u", {"min.insync.replicas": 3}))
+        await stage.wait_until(lambda: culprit in stage.in_sync("u"), "it is needed")
+
+    play(script)
+
+
+def test_a_path_that_drops_large_packets_stays_suspect():
+    async def script(stage):
+        ends = stage.others(stage.controller())
+        await stage.create_topic("u", [*ends, stage.controller()])
+        faults.inject(stage.world, faults.FAULTS["link-large"], ends)
+        await stage.send(await stage.writer(compression="none"), "u", size_bytes=5_000)
+        await stage.delete_topic("u")  # from now on, only probes are large
+        for _ in range(30):
+            await stage.sleep(1_000)
+            assert any(broker.impairment for broker in stage.image.brokers.values())
+
+    play(script)
+
+
+def test_requests_do_not_wait_on_a_stuck_link_to_a_replaced_broker():
+    async def script(stage):
+        sender, frozen = map(stage.machine, stage.others(stage.controller()))
+        frozen.pause()
+
+        async def call():
+            stub = NodeServiceStub(sender.node.context.channels.channel(frozen.lane_endpoint))
+            with pytest.raises(grpc.aio.AioRpcError) as failure:
+                await stub.Probe(ProbeRequest(), timeout=5)
+            return failure.value.code()
+
+        assert await sender.process.spawn(call(), name="call") is grpc.StatusCode.UNAVAILABLE
+
+    play(script)
+
+
+def test_a_single_broker_reports_its_hanging_disk():
+    async def script(stage):
+        writer = await stage.writer()
+        await stage.send(writer, "t")
+        faults.inject(stage.world, faults.FAULTS["hung-disk"], [0])
+        writer.send("t")
+        await stage.sleep(6_000)
+        facts = stage.machine(0).node.observer.facts()
+        assert (facts.reasons, [one.message for one in facts.warnings]) == ((), ["its disk is slow or hangs"])
+
+    play(script, brokers=1)
+
+
+def test_a_stale_view_is_avoided_or_else_marked():
+    async def script(stage):
+        stage.isolate(0)
+        await stage.sleep(6_000)
+        for _ in range(10):
+            assert (await stage.ask(lambda client: client.admin.describe_cluster())).brokers[0].state == "fenced"
+        stage.crash(1, 2)
+        assert "its view may be outdated" in _what_is_wrong(await stage.ask(_health))
+
+    play(script)
