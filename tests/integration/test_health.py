@@ -165,7 +165,11 @@ async def test_a_node_that_hears_nobody_is_alive_and_not_ready_and_its_services_
         status, facts = await page(cluster, 2, "/readyz")
         assert status == 503
         assert any("no heartbeat response for" in reason for reason in facts["reasons"]), facts
-        assert any("the metadata quorum has no leader" in reason for reason in facts["reasons"]), facts
+
+        async def has_no_leader() -> bool:
+            return "the metadata quorum has no leader" in str(await page(cluster, 2, "/readyz"))
+
+        await until(has_no_leader)  # a node that was paused in an earlier test waits longer
         assert (await page(cluster, 2, "/livez"))[0] == 200, "a restart would not bring the others back"
         assert (await page(cluster, 2, "/startupz"))[0] == 200
         assert not any((await serving(cluster, 2)).values())

@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pyt
 Scrape = dict[tuple[str, frozenset[tuple[str, str]]], float]
 # What needs a fault, a slow machine, another node, or TLS, to have a value.
 MAY_BE_MISSING = {
+    "logcluster_broker_impaired",
     "logcluster_authentication_failures_total",
     "logcluster_broker_throttled_seconds_total",
     "logcluster_broker_partition_errors_total",
