@@ -31,6 +31,11 @@ def test_a_slow_disk_delays_nobody():
 
 
 @pytest.mark.medium
+def test_links_that_fail_one_after_the_other_count_from_the_first():
+    assert findings("dedicated/node-large/broker") == []
+
+
+@pytest.mark.medium
 def test_a_rejected_broker_sends_its_clients_away():
     assert findings("three/isolated-reject/voter") == []
 

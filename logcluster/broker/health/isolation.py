@@ -21,6 +21,8 @@ log = get_logger("lifecycle")
 
 ISOLATED_AFTER_MS: Final = 2_500
 """Added to the impairment timeout. Closing a connection costs its exclusive queues and publishes its will."""
+NOTICED_AFTER_MS: Final = 2_000
+"""A broker has been cut off for about this long when it finds out."""
 ISOLATED: Final = "the broker is impaired or cut off from the rest of the cluster; connect to another one"
 
 
@@ -84,23 +86,22 @@ class Isolation:
         if self._successors:
             probe("broker.isolation.rivals_found")
             self._on_successors()
-        is_isolated = self._is_lasting(now_ms, timeout_ms)
+        is_isolated = self._is_lasting(links, now_ms, timeout_ms)
         if is_isolated and not self._is_isolated:
             log.warning("broker_isolated", rivals=list(self._successors))
         self._is_isolated = is_isolated
 
-    def _is_lasting(self, now_ms: int, timeout_ms: int) -> bool:
+    def _is_lasting(self, links: Mapping[int, Link], now_ms: int, timeout_ms: int) -> bool:
         """Whether this broker is blamed for a fault that has lasted about five seconds, and is still there."""
-        own = self._image().brokers.get(self._broker_id)
-        if self._cut_off_ms is None:
-            if own is None or not own.impairment:
-                return False
-        elif now_ms - self._cut_off_ms >= timeout_ms + LATE_MS:  # noticing it took a session timeout and more
-            return True
-        return any(
-            one.is_lasting and one.involves(self._broker_id) and one.age_ms >= timeout_ms + ISOLATED_AFTER_MS
-            for one in self._evidence.symptoms
-        )
+        impaired = {key for key, broker in self._image().brokers.items() if broker.impairment}
+        ages_ms = [one.age_ms for one in self._evidence.symptoms if one.is_lasting and one.involves(self._broker_id)]
+        if self._cut_off_ms is not None:
+            ages_ms.append(now_ms - self._cut_off_ms + NOTICED_AFTER_MS)
+            # Links can fail one after the other, and the one to the controller last.
+            ages_ms += [links[key].failing_ms(now_ms) for key in links.keys() & set(self._successors) - impaired]
+        elif self._broker_id not in impaired:
+            return False
+        return max(ages_ms, default=0) >= timeout_ms + ISOLATED_AFTER_MS
 
     def _find_successors(self, links: Mapping[int, Link], *, since_ms: int, now_ms: int) -> tuple[int, ...]:
         brokers = self._image().brokers
