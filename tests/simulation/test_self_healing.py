@@ -36,6 +36,11 @@ def test_links_that_fail_one_after_the_other_count_from_the_first():
 
 
 @pytest.mark.medium
+def test_a_leader_does_not_wait_for_a_replaced_transaction_coordinator():
+    assert findings("five/cut/controller-voter") == []
+
+
+@pytest.mark.medium
 def test_a_rejected_broker_sends_its_clients_away():
     assert findings("three/isolated-reject/voter") == []
 
