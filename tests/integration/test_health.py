@@ -150,31 +150,34 @@ async def test_a_paused_node_does_not_speak_of_before_when_it_runs_again(cluster
 
 async def test_a_node_that_hears_nobody_is_alive_and_not_ready_and_its_services_are_closed(cluster: Cluster) -> None:
     await until_all_ready(cluster)
+    # A controller that was paused in an earlier test would answer its own heartbeats for longer.
+    controller_id = (await page(cluster, 0, "/readyz"))[1]["controller_id"]
+    lone, *others = sorted(cluster.broker_ids, key=lambda one: one == controller_id)
     loop = asyncio.get_running_loop()
-    for other in (0, 1):
+    for other in others:
         await cluster.pause(other)
     cut_at = loop.time()
     try:
 
         async def is_unready() -> bool:
-            return not await is_ready(cluster, 2)
+            return not await is_ready(cluster, lone)
 
         await until(is_unready, 5)
         assert loop.time() - cut_at < SESSION_TIMEOUT_S + 0.5
         await asyncio.sleep(SESSION_TIMEOUT_S)
-        status, facts = await page(cluster, 2, "/readyz")
+        status, facts = await page(cluster, lone, "/readyz")
         assert status == 503
         assert any("no heartbeat response for" in reason for reason in facts["reasons"]), facts
 
         async def has_no_leader() -> bool:
-            return "the metadata quorum has no leader" in str(await page(cluster, 2, "/readyz"))
+            return "the metadata quorum has no leader" in str(await page(cluster, lone, "/readyz"))
 
         await until(has_no_leader)  # a node that was paused in an earlier test waits longer
-        assert (await page(cluster, 2, "/livez"))[0] == 200, "a restart would not bring the others back"
-        assert (await page(cluster, 2, "/startupz"))[0] == 200
-        assert not any((await serving(cluster, 2)).values())
+        assert (await page(cluster, lone, "/livez"))[0] == 200, "a restart would not bring the others back"
+        assert (await page(cluster, lone, "/startupz"))[0] == 200
+        assert not any((await serving(cluster, lone)).values())
     finally:
-        for other in (0, 1):
+        for other in others:
             await cluster.resume(other)
     await until_all_ready(cluster)
     assert [await out_of_sync(cluster, broker_id) for broker_id in cluster.broker_ids] == [[], [], []]
