@@ -72,7 +72,7 @@ def campaign(root: Path, commit: str) -> list[Part]:
     soak = _step(f"python -m chaos soak --hours 2 --seed {seed} --json")
     return [
         Part("gate/small", [_step("scripts/test")], 15, read=readers.gate_results),
-        Part("gate/medium", [_step("scripts/test --medium")], 30, read=readers.gate_results),
+        Part("gate/medium", [_step("scripts/test --medium")], 24, read=readers.gate_results),
         *_tests(files),
         *(dataclasses.replace(part, steps=[BUILD, *part.steps]) for part in _compiled(root, files)),
         *_suites(root, files),
@@ -112,7 +112,7 @@ def _workers(kind: str) -> list[str]:
 def _long(name: str, count: int, *arguments: str, prefix: str = "") -> Iterator[Part]:
     """Sharded by test instead of by file, because a few files hold most of the long tests."""
     for number in range(1, count + 1):
-        yield _pytest(f"{name}-{number:02}", 6, "-m", "long", f"--shard={number}/{count}", *arguments, prefix=prefix)
+        yield _pytest(f"{name}-{number:02}", 4, "-m", "long", f"--shard={number}/{count}", *arguments, prefix=prefix)
 
 
 def _folders(files: Iterable[str]) -> list[str]:
@@ -127,7 +127,7 @@ def _tests(files: dict[str, list[str]]) -> Iterator[Part]:
 
 
 def _compiled(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
-    yield dataclasses.replace(_pytest("compiled/build", 8, BUILD_TESTS), is_single_core=True)
+    yield dataclasses.replace(_pytest("compiled/build", 6, BUILD_TESTS), is_single_core=True)
     patching: list[str] = []
     for line in (root / "tests/pure_python.txt").read_text(encoding="utf-8").splitlines():
         if line.startswith("tests/"):
@@ -166,13 +166,13 @@ def _suites(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
 def _simulator(seed: int) -> Iterator[Part]:
     for label, names in _shards(ABLATIONS, 3):
         step = _step("logcluster sim ablate --known -o json", *names)
-        yield Part(f"ablations/{label}", [step], 5, read=readers.counted("ablations caught", len(names)))
+        yield Part(f"ablations/{label}", [step], 4, read=readers.counted("ablations caught", len(names)))
     for label, names in _shards(LASTING_CASES, LASTING_SHARDS):
         step, read = (
             _step(f"logcluster sim lasting --seed {seed} --jobs 1", *names),
             readers.counted("cases", len(names)),
         )
-        yield Part(f"lasting/{label}", [step], 3, is_single_core=True, read=read)
+        yield Part(f"lasting/{label}", [step], 3.5, is_single_core=True, read=read)
     first = seed * 10_000
     for number, workloads in enumerate(_combinations(random.Random(seed)), 1):
         flags = " ".join(f"--{workload}" for workload in workloads)

@@ -11,14 +11,13 @@ from typing import Final
 from evidence.part import Part
 from evidence.plan import campaign
 
-ALWAYS: Final = ("gate/*", "ablations/*", "compiled/build", "fuzz-short", "sim-combined/*")
+ALWAYS: Final = ("gate/*", "ablations/*", "compiled/build", "fuzz-short", "sim-combined/*", "lasting/*")
 SHARES: Final = {
     "compiled/unit-*": 3,
     "compiled/cluster-*": 3,
     "crash-points/*": 4,
-    "lasting/*": 12,
-    "long/virtual-*": 6,
-    "long/cluster-*": 6,
+    "long/virtual-*": 4,
+    "long/cluster-*": 4,
     "chaos/* chaos-secure/*": 6,
     "chaos-matrix/*": 3,
     "differential *-suites/* bounds/*": 8,

@@ -16,6 +16,7 @@ from evidence.plan import campaign
 from evidence.share import SHARES, full_test
 from fuzz.targets import TARGETS
 from logcluster.sim.ablations import ABLATIONS
+from logcluster.sim.lasting.cases import CASES as LASTING_CASES
 from logcluster.sim.run import PARTS as WORKLOADS
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -67,6 +68,7 @@ def test_the_full_test_has_every_kind_of_part_and_fits_its_budget(commit: str) -
     names = [part.name for part in full]
     assert {"gate/small", "gate/medium", "compiled/build", "fuzz-short"} <= set(names)
     assert ABLATIONS.keys() <= words(full, "ablations").keys()
+    assert LASTING_CASES.keys() <= words(full, "lasting").keys()
     for kind in SHARES:
         assert any(fnmatchcase(name, pattern) for name in names for pattern in kind.split()), kind
     assert sum(part.minutes / (2 if part.is_single_core else 1) for part in full) <= 120
