@@ -322,6 +322,7 @@ class MqttConnection(LaneProtocol):
         """End the connection if it has missed a deadline, or may no longer stay. Called every `CHECK_INTERVAL_MS`."""
         if self._context.is_isolated():
             self.end(MqttError(Reason.SERVER_UNAVAILABLE, ISOLATED))
+            self._close_socket()  # pending outcomes are unlikely to arrive
         if self._deadline_ms is not None:
             self._check_stage(self._deadline_ms - CHECK_INTERVAL_MS)
             return
