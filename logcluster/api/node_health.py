@@ -101,7 +101,8 @@ def not_joined(seen: Observed) -> list[str]:
     if seen.standstill_ms:
         reasons.append(f"the process was paused for {seen.standstill_ms / 1000:.1f} s and is catching up")
     if seen.is_controller and not seen.has_controller:
-        reasons.append(f"the metadata quorum has no leader{f': {seen.hindrance}' if seen.hindrance else ''}")
+        detail = f": {seen.hindrance}" if seen.hindrance else ", or this node cannot reach it"
+        reasons.append(f"the metadata quorum has no leader{detail}")
     if seen.log_failure is not None:
         reasons.append(f"the log directory has failed: {seen.log_failure}")
     if seen.is_broker:
