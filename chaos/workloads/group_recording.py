@@ -209,7 +209,7 @@ class RecordedCommits(Commits):
         self._fetch_voice = fetches
 
     async def _commit(
-        self, request: pb.CommitOffsetsRequest, positions: Mapping[AssignedPartition, Position], timeout_ms: int
+        self, request: pb.CommitOffsetsRequest, positions: Mapping[AssignedPartition, Position], timeout_ms: int | None
     ) -> dict[AssignedPartition, LogClusterError]:
         voice = self._commit_voice
         value = {item_key(item): position.offset for item, position in sorted(positions.items())}

@@ -48,14 +48,13 @@ class RetryPolicy:
     Attributes:
         backoff_ms: the pause between attempts.
         attempt_timeout_ms: the timeout of the first attempt, so that an unresponsive leader that has been replaced does
-            not use up the deadline. With None, only the deadline limits an attempt.
-        attempt_timeout_multiplier: the factor by which that timeout grows with every attempt.
+            not use up the deadline. It doubles after every timeout, so that a slow leader can finish. With None, only
+            the deadline limits an attempt.
         unknown_outcome: raised instead of a definite error if an earlier attempt may have been applied.
     """
 
     backoff_ms: int
     attempt_timeout_ms: int | None = None
-    attempt_timeout_multiplier: int = 1
     unknown_outcome: type[RequestTimedOut | Disconnected] = RequestTimedOut
 
 
@@ -102,7 +101,8 @@ class Peers:
         while True:
             if is_late():
                 raise late_request(policy.unknown_outcome) if may_be_applied else late_request()
-            attempt_ms = max(1, min(deadline_ms - self._clock.monotonic_ms(), attempt_ms_max))
+            began_ms = self._clock.monotonic_ms()
+            attempt_ms = max(1, min(deadline_ms - began_ms, attempt_ms_max))
             try:
                 return await self.call_once(await locate(), local=local, remote=remote, timeout_ms=attempt_ms)
             except LogClusterError as error:
@@ -113,7 +113,8 @@ class Peers:
                         ) from error
                     raise
                 may_be_applied = may_be_applied or not error.definite
-            attempt_ms_max *= policy.attempt_timeout_multiplier
+            if self._clock.monotonic_ms() - began_ms > attempt_ms // 2:  # a leader may give up before the deadline
+                attempt_ms_max *= 2
             on_retry()
             await self._clock.sleep_ms(policy.backoff_ms)
 

@@ -29,7 +29,7 @@ from logcluster.wire.status import error_from_detail
 Method = Callable[[Any], Callable[..., Awaitable[Any]]]
 """Takes the stub of a service, returns its method."""
 ATTEMPT_MS: Final = 3_000
-"""So long one broker may take; a coordinator that fell silent has been replaced by then."""
+"""A silent coordinator is replaced within two such attempts. Later ones get more time, because it is only slow."""
 
 
 class Coordinators(ABC):
@@ -121,15 +121,19 @@ class Coordinators(ABC):
                 "the client is closed", hint="close producers, consumers and queues before their client"
             )
 
+        timeouts = 0
+
         async def attempt(left_ms: int) -> Any:
             stub = await self.stub(key, timeout_ms=left_ms)
-            answer = await call(method(stub), request, timeout_ms=min(left_ms, ATTEMPT_MS))
+            answer = await call(method(stub), request, timeout_ms=min(left_ms, ATTEMPT_MS * max(1, timeouts**2)))
             error = None if first_error is None else first_error(answer)
             if error is not None:
                 raise error
             return answer
 
         def failed(error: LogClusterError) -> None:
+            nonlocal timeouts
+            timeouts += isinstance(error, RequestTimedOut)
             self.note(key, error)
             if on_failure is not None:
                 on_failure(error)

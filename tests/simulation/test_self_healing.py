@@ -22,7 +22,9 @@ def test_an_unreachable_controller_resigns():
 
 @pytest.mark.medium
 def test_a_cut_link_costs_one_broker():
-    assert findings("three/cut/voter-voter") == []
+    result = run_case("three/cut/voter-voter", hold_ms=12_000)
+    assert result.findings == []
+    assert result.gaps_ms["mqtt"] < 7_500, "an isolated broker does not wait for the outcomes of publishes"
 
 
 @pytest.mark.medium
@@ -53,6 +55,11 @@ def test_workers_leave_a_broker_that_cannot_store_their_outcomes():
 @pytest.mark.medium
 def test_a_frozen_cluster_continues_unchanged():
     assert findings("three/all-frozen/all") == []
+
+
+@pytest.mark.medium
+def test_clients_of_a_slow_cluster_make_progress():
+    assert run_case("five/all-slow/all").findings == []
 
 
 def play(script, brokers=3):

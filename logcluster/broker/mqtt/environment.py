@@ -22,7 +22,7 @@ from logcluster.runtime.scope import FaultHandler
 
 RETRY_PAUSE_MS: Final = 200
 REQUEST_TIMEOUT_MS: Final = 30_000
-RETRY_POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=1_000, attempt_timeout_multiplier=2)
+RETRY_POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=1_000)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

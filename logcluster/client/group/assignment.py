@@ -23,7 +23,7 @@ from logcluster.client.fetching.stalls import ACCESS_ERRORS, Stalls
 from logcluster.client.fetching.subscription import PartitionState, Subscription
 from logcluster.client.group.application import Application
 from logcluster.client.group.background_heartbeat import BackgroundHeartbeat
-from logcluster.client.group.commits import Commits, Position
+from logcluster.client.group.commits import COMMIT_TIMEOUT_MS, Commits, Position
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.member import Member
 from logcluster.client.group.membership import AssignedPartition, Membership
@@ -385,7 +385,7 @@ class Assignment(PartitionSource):
         offsets = {**self.missing_starts(), **offsets}
         wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
         try:
-            refused = await self._commit(wanted, metadata=metadata)
+            refused = await self._commit(wanted, timeout_ms=None, metadata=metadata)
             if refused:
                 raise next(iter(refused.values()))
         except (UnknownMemberId, FencedMemberEpoch, StaleMemberEpoch) as error:
@@ -435,10 +435,15 @@ class Assignment(PartitionSource):
         }
 
     async def _commit(
-        self, wanted: Mapping[AssignedPartition, tuple[PartitionState, int]], *, metadata: str = ""
+        self,
+        wanted: Mapping[AssignedPartition, tuple[PartitionState, int]],
+        *,
+        timeout_ms: int | None,
+        metadata: str = "",
     ) -> dict[AssignedPartition, LogClusterError]:
         refused = await self.commits.commit(
-            {item: Position(offset, state.epoch_before(offset), metadata) for item, (state, offset) in wanted.items()}
+            {item: Position(offset, state.epoch_before(offset), metadata) for item, (state, offset) in wanted.items()},
+            timeout_ms=timeout_ms,
         )
         for item, (state, offset) in wanted.items():
             if item not in refused and self.partitions.get(item) is state:
@@ -462,7 +467,7 @@ class Assignment(PartitionSource):
                 wanted[item] = state, offset
         group = self._options.member.group
         try:
-            refused = await self._commit(wanted)
+            refused = await self._commit(wanted, timeout_ms=COMMIT_TIMEOUT_MS)
         except LogClusterError as error:
             logger.warning("group %s: offset commit failed: %s", group, error.message)
             return

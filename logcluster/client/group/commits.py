@@ -22,6 +22,7 @@ from logcluster.wire.status import error_from_detail
 from logcluster.wire.transaction_identity import transaction_to_message
 
 COMMIT_TIMEOUT_MS: Final = 10_000
+"""For calls that a rebalance or a close waits for. The application's commits have the client's request timeout."""
 
 
 class Position(NamedTuple):
@@ -44,7 +45,7 @@ class Commits:
         self._sequence = 0
 
     async def commit(
-        self, positions: Mapping[AssignedPartition, Position], *, timeout_ms: int = COMMIT_TIMEOUT_MS
+        self, positions: Mapping[AssignedPartition, Position], *, timeout_ms: int | None = COMMIT_TIMEOUT_MS
     ) -> dict[AssignedPartition, LogClusterError]:
         """Commit, one after the other; returns what was refused, and why. What is not in the answer is durable.
 
@@ -60,7 +61,7 @@ class Commits:
             return await self._commit(request, positions, timeout_ms)
 
     async def _commit(
-        self, request: pb.CommitOffsetsRequest, positions: Mapping[AssignedPartition, Position], timeout_ms: int
+        self, request: pb.CommitOffsetsRequest, positions: Mapping[AssignedPartition, Position], timeout_ms: int | None
     ) -> dict[AssignedPartition, LogClusterError]:
         self._sequence += 1
         request.sequence = self._sequence

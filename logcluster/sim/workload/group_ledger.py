@@ -232,7 +232,7 @@ class WatchedCommits(Commits):
         self._member = member
 
     async def commit(
-        self, positions: Mapping[AssignedPartition, Position], *, timeout_ms: int = 10_000
+        self, positions: Mapping[AssignedPartition, Position], *, timeout_ms: int | None = 10_000
     ) -> dict[AssignedPartition, LogClusterError]:
         """As `Commits.commit`."""
         ledger = self._group_ledger

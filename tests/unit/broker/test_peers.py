@@ -55,6 +55,7 @@ class Cluster:
     async def attempt(self, target, timeout_ms):
         self.attempts.append((target, timeout_ms))
         if self.errors:
+            self.now_ms += timeout_ms * isinstance(self.errors[0], RequestTimedOut)
             raise self.errors.pop(0)
         return "done"
 
@@ -105,12 +106,10 @@ async def test_every_attempt_goes_to_the_current_leader():
     assert retries == [0, 10, 20]
 
 
-@pytest.mark.parametrize(("multiplier", "timeouts_ms"), [(1, [300, 300, 300]), (2, [300, 600, 980])])
-async def test_an_attempt_is_limited_by_the_policy_and_by_the_deadline(multiplier, timeouts_ms):
-    cluster = Cluster(RequestTimedOut(), RequestTimedOut())
-    policy = RetryPolicy(backoff_ms=10, attempt_timeout_ms=300, attempt_timeout_multiplier=multiplier)
-    await call(cluster, policy=policy)
-    assert [timeout_ms for _, timeout_ms in cluster.attempts] == timeouts_ms
+async def test_an_attempt_gets_more_time_after_a_timeout_but_ends_at_the_deadline():
+    cluster = Cluster(NotCoordinator(), RequestTimedOut(), RequestTimedOut())
+    await call(cluster, policy=RetryPolicy(backoff_ms=10, attempt_timeout_ms=200))
+    assert [timeout_ms for _, timeout_ms in cluster.attempts] == [200, 200, 400, 370]
 
 
 async def test_retries_stop_before_the_deadline_with_the_last_error():

@@ -295,3 +295,21 @@ async def test_who_cannot_be_told_for_long_is_named_once(caplog: pytest.LogCaptu
         scene.group_error = None
         await scene.pass_time(1_000)
         assert told()[1:] == [("transaction_ended_everywhere", None)]
+
+
+@pytest.mark.parametrize("method", ["write_markers", "end_offsets", "end_settlements"])
+@in_virtual_time
+async def test_a_slow_participant_gets_enough_time(method):
+    async with playing() as scene:
+        respond = getattr(scene, method)
+
+        async def slowly(*arguments, timeout_ms):
+            await scene.pass_time(min(timeout_ms, 3_000))
+            if timeout_ms < 3_000:
+                raise RequestTimedOut
+            return await respond(*arguments, timeout_ms=timeout_ms)
+
+        setattr(scene, method, slowly)
+        scene.end("a", 0, groups=["g"], queues=[QueuePartitionKey("g", *parts(0)[0])])
+        await scene.pass_time(20_000)
+        assert scene.told == ["a"]

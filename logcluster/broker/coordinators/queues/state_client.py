@@ -29,9 +29,7 @@ from logcluster.wire.queue_records import (
     progress_to_message,
 )
 
-RETRY_POLICY: Final = RetryPolicy(
-    backoff_ms=20, attempt_timeout_ms=2_000, attempt_timeout_multiplier=2, unknown_outcome=Disconnected
-)
+RETRY_POLICY: Final = RetryPolicy(backoff_ms=20, attempt_timeout_ms=2_000, unknown_outcome=Disconnected)
 
 Response = TypeVar("Response")
 Stub: TypeAlias = "queues_pb2_grpc.QueueStateServiceAsyncStub"

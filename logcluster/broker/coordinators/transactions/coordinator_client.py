@@ -19,7 +19,7 @@ from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as public_pb
 from logcluster.wire.transaction_identity import transaction_to_message
 from logcluster.wire.transaction_records import queue_to_message
 
-RETRY_POLICY: Final = RetryPolicy(backoff_ms=20, attempt_timeout_ms=2_000, attempt_timeout_multiplier=2)
+RETRY_POLICY: Final = RetryPolicy(backoff_ms=20, attempt_timeout_ms=2_000)
 
 
 class CoordinatorClient:

@@ -35,6 +35,7 @@ log = get_logger("transactions")
 PAUSE_MS_MIN: Final = 50
 PAUSE_MS_MAX: Final = 500
 TIMEOUT_MS: Final = 1_000
+TIMEOUT_MS_MAX: Final = 10_000
 OVERLAP_MS: Final = 20
 """A request that takes longer than this no longer holds up the next one to the same broker."""
 REQUESTS_PER_BROKER_MAX: Final = 16
@@ -268,8 +269,9 @@ class MarkerSender:
     async def _send_markers(self, broker_id: int, markers: list[Marker]) -> None:
         """Request markers from one broker. Those that it did not write are sent again."""
         results: Sequence[LogClusterError | None]
+        timeout_ms = self._timeout_ms(markers[0].pending)
         try:
-            results = await self._participants.write_markers(broker_id, markers, timeout_ms=TIMEOUT_MS)
+            results = await self._participants.write_markers(broker_id, markers, timeout_ms=timeout_ms)
         except LogClusterError as error:
             results = [error] * len(markers)
         again: dict[PendingMarkers, list[TopicIdPartition]] = {}
@@ -296,7 +298,9 @@ class MarkerSender:
         """Notify a group's coordinator, retrying until it responds."""
         while self._is_current(pending):
             try:
-                await self._participants.end_offsets(pending.transaction, pending.outcome, group, timeout_ms=TIMEOUT_MS)
+                await self._participants.end_offsets(
+                    pending.transaction, pending.outcome, group, timeout_ms=self._timeout_ms(pending)
+                )
             except GroupIdNotFound:
                 probe("transactions.participant.deleted")
             except LogClusterError as error:
@@ -318,7 +322,7 @@ class MarkerSender:
             else:
                 try:
                     await self._participants.end_settlements(
-                        pending.transaction, pending.outcome, queue, timeout_ms=TIMEOUT_MS
+                        pending.transaction, pending.outcome, queue, timeout_ms=self._timeout_ms(pending)
                     )
                 except LogClusterError as error:
                     self._warn(pending, f"queue {queue.group}", error)
@@ -344,6 +348,10 @@ class MarkerSender:
             )
         self._on_notified(pending)
         pending.settle("notified")
+
+    def _timeout_ms(self, pending: PendingMarkers) -> int:
+        """It grows, because every attempt waits for a commit, which a slow participant would never finish."""
+        return min(max(TIMEOUT_MS, (self._clock.monotonic_ms() - pending.began_ms) // 3), TIMEOUT_MS_MAX)
 
     def _warn(self, pending: PendingMarkers, participant: str, error: LogClusterError) -> None:
         """Log a participant that has been unreachable for a long time, once per transaction."""
