@@ -84,6 +84,7 @@ class Queues(Component):
             add_to_transaction=context.add_to_transaction,
             idle_ms_max=groups.offsets_retention_ms,
             may_be_fenced=context.lifecycle.may_be_fenced,
+            was_paused=context.lifecycle.pauses.is_recovering,
             may_be_replaced=context.isolation.may_be_replaced,
             turns=context.turns,
             on_fault=context.on_fault,

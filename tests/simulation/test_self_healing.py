@@ -63,7 +63,8 @@ def test_clients_of_a_slow_cluster_make_progress():
 
 
 def play(script, brokers=3):
-    stage = Stage(1, StageOptions(brokers=brokers, settings={"broker.impairment_timeout_ms": 2_500}))
+    defaults = {"broker.impairment_timeout_ms": 2_500, "broker.replica_lag_time_max_ms": 10_000}
+    stage = Stage(1, StageOptions(brokers=brokers, settings=defaults))
 
     async def main():
         await stage.begin()
@@ -168,5 +169,33 @@ def test_a_stale_view_is_avoided_or_else_marked():
             assert (await stage.ask(lambda client: client.admin.describe_cluster())).brokers[0].state == "fenced"
         stage.crash(1, 2)
         assert "its view may be outdated" in _what_is_wrong(await stage.ask(_health))
+
+    play(script)
+
+
+def test_a_worker_keeps_its_job_through_a_pause_that_outlasts_the_lock():
+    async def script(stage):
+        await stage.send(await stage.writer(), "t")
+        async with stage.world.connect(stage.world.driver) as client, client.queue("t", group="g") as queue:
+            delivery = await anext(aiter(queue))
+            faults.inject(stage.world, faults.FAULTS["all-frozen"], [])
+            await stage.sleep(40_000)
+            faults.repair(stage.world)
+            await stage.sleep(10_000)
+            await delivery.ack()
+
+    play(script)
+
+
+def test_a_leader_with_a_slow_disk_is_patient_with_its_followers():
+    async def script(stage):
+        writer, before = await stage.writer(), stage.partition("t")
+        await stage.send(writer, "t")
+        for node_id, delay_ms in enumerate((1_500, 1_500, 6_000)):
+            stage.slow_disk(node_id, delay_ms)
+        for _ in range(40):
+            writer.send("t")
+            await stage.sleep(500)
+        assert stage.partition("t") == before
 
     play(script)

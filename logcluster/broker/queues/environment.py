@@ -52,6 +52,7 @@ class Environment:
         image: returns the newest metadata.
         idle_ms_max: a queue without workers is abandoned after this time.
         may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
+        was_paused: see `PauseDetector.is_recovering`.
         may_be_replaced: see `Isolation.may_be_replaced`.
         router: takes the records whose action is `route`.
         on_open: called with each queue that begins to load.
@@ -69,6 +70,7 @@ class Environment:
     image: Callable[[], MetadataImage]
     idle_ms_max: int
     may_be_fenced: Callable[[], bool] = lambda: False
+    was_paused: Callable[[], bool] = lambda: False
     may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
     router: Router | None = None
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None

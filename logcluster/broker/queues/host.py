@@ -78,6 +78,7 @@ class LocalQueues:
         add_to_transaction: AddToTransaction | None = None,
         idle_ms_max: int = IDLE_MS_MAX,
         may_be_fenced: Callable[[], bool] = lambda: False,
+        was_paused: Callable[[], bool] = lambda: False,
         may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
         turns: LoopBudget | None = None,
         on_fault: FaultHandler | None = None,
@@ -99,6 +100,7 @@ class LocalQueues:
             image=image,
             idle_ms_max=idle_ms_max,
             may_be_fenced=may_be_fenced,
+            was_paused=was_paused,
             may_be_replaced=may_be_replaced,
         )
         self._transactions = QueueTransactions(add_to_transaction, clock=clock)

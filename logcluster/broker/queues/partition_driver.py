@@ -401,6 +401,7 @@ class QueuePartitionDriver:
         if core is None or self.is_over or session_id not in self._present:
             return None
         clock = self._environment.clock
+        self._allow_for_pause(core)
         acquired = core.acquire(session_id, count_max, clock.monotonic_ms(), clock.now_ms())
         self.reader.read_on()
         if not acquired.offsets:
@@ -610,9 +611,14 @@ class QueuePartitionDriver:
         core.set_gap(self._expiry.gap)
         core.set_time_certain(is_certain(self._environment.clock))
 
+    def _allow_for_pause(self, core: QueuePartitionState) -> None:
+        if self._environment.was_paused():
+            core.extend_expired_locks(self._environment.clock.monotonic_ms(), RETURN_MS)
+
     def _on_timer(self) -> None:
         if self.core is None or self.is_over:
             return
         clock = self._environment.clock
+        self._allow_for_pause(self.core)
         self.core.expire(clock.monotonic_ms(), clock.now_ms())
         self._touch()

@@ -116,6 +116,16 @@ class AcquisitionLocks:
                 lock.deadline_ms -= duration_ms
         self._locks = sorted((lock.deadline_ms, number, lock) for _, number, lock in self._locks)
 
+    def extend_expired(self, now_ms: int, deadline_ms: int) -> None:
+        """Give the expired locks of sessions a new deadline. Leases end at the time that their holders were told."""
+        expired = []
+        while self.is_due(now_ms):
+            expired.append(heapq.heappop(self._locks)[2])
+        for lock in expired:
+            if lock.session is not self.leases:
+                lock.deadline_ms = deadline_ms
+            self._keep(lock)
+
     def read_claims(self, offsets: Iterable[int], read: range) -> list[int]:
         """End the claims in a range that has been read; those to `offsets` become locks, and are returned."""
         taken = []

@@ -770,6 +770,10 @@ class QueuePartitionState:
         self._clocks.expect(duration_ms)
         self._locks.shorten_leases(duration_ms)
 
+    def extend_expired_locks(self, now_ms: int, duration_ms: int) -> None:
+        """Call this before `expire` if workers could not renew their locks because the broker was paused."""
+        self._locks.extend_expired(now_ms, now_ms + duration_ms)
+
     def expire(self, now_ms: int, wall_ms: int) -> None:
         """Expire locks, delays and times to live, and move the start offset past slow records that block others."""
         self._clocks.follow(now_ms, wall_ms)
