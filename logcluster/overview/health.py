@@ -191,6 +191,7 @@ def summary(check: Check, view: View) -> str:
         broker = next(one for one in view.brokers if check.subject == f"broker {one.broker_id}")
         states = [] if broker.state == "active" else [f"is {broker.state}"]
         states += [] if broker.reachable else ["is not responding"]
+        states += [f"is impaired: {broker.impairment}"] if broker.impairment else []
         return f"{check.subject} {' and '.join(states)}" if states else f"{check.subject}: its disk is full"
     if check.name == "partitions-offline":
         return f"{count(counts.offline, 'partition')} offline"

@@ -58,6 +58,7 @@ class BrokerRow:
     """The total size of its replicas."""
     is_decommissioning: bool = False
     is_gateway: bool = False
+    impairment: str | None = None
     error: str | None = None
 
     @property
@@ -332,6 +333,7 @@ def broker_row(
     return BrokerRow(
         broker_id=after.facts.broker_id,
         state=after.facts.state,
+        impairment=after.facts.impairment or None,
         reachable=after.is_reachable,
         restarted=then is not None and is_restart(then, now),
         is_controller=is_controller,

@@ -135,6 +135,7 @@ def broker_row(broker: BrokerRow) -> dict[str, object]:
     states = [] if broker.state == "active" and not broker.reachable else [broker.state]
     if broker.is_decommissioning:
         states = [*(state for state in states if state != "active"), "decommissioning"]
+    states += ["impaired"] if broker.impairment else []
     states += ["gateway"] if broker.is_gateway else []
     states += [] if broker.reachable else ["unreachable"]
     states += ["restarted"] if broker.restarted else []

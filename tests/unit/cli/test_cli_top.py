@@ -67,10 +67,8 @@ def exposition(produced: int = 0, *, start: float = 1000, end: int = 0, loop: in
     ])  # fmt: skip
 
 
-def broker(broker_id: int, at_ms: int, text: str | None = None, *, state: str = "active") -> BrokerSnapshot:
-    facts = BrokerFacts(
-        broker_id=broker_id, host="127.0.0.1", grpc_port=7070, lane_port=7071, http_port=7072, state=state
-    )
+def broker(broker_id: int, at_ms: int, text: str | None = None, **more) -> BrokerSnapshot:
+    facts = BrokerFacts(broker_id=broker_id, host="127.0.0.1", grpc_port=7070, lane_port=7071, http_port=7072, **more)
     if text is None:
         return BrokerSnapshot(facts=facts, at_ms=at_ms, is_reachable=False, error="no metrics: no answer in time")
     return BrokerSnapshot(facts=facts, at_ms=at_ms, metrics=parse_metrics(text))
@@ -401,6 +399,11 @@ def test_a_full_disk_is_named_whatever_share_is_left() -> None:
     assert view.brokers[0].log_directory_full
     assert view.brokers[1].log_directory_full is None, "a broker of an earlier version does not say"
     assert problems_of(view) == ["broker 1: its disk is full"]
+
+
+def test_an_impaired_broker_is_named_with_the_evidence():
+    seen = look(0, broker(1, 0, exposition(), impairment="node 2 cannot reach it"), broker(2, 0, exposition()))
+    assert problems_of(compare_snapshots(seen, seen)) == ["broker 1 is impaired: node 2 cannot reach it"]
 
 
 def crowded_view() -> View:
