@@ -49,6 +49,7 @@ class Health(Component):
             has_controller=lambda: not context.lifecycle.may_be_fenced(),
         )
         self._problem = ""
+        self._is_stopping = False
         self._next_round_ms = self._next_resignation_ms = 0
         context.replicas.allow_for(self._sync_allowance_ms)
         if context.quorum.raft is not None:
@@ -58,13 +59,18 @@ class Health(Component):
         self._pauses.tick()
         self._scope.spawn(self._run(), name="watch")
 
+    def end_waits(self) -> None:
+        self._is_stopping = True  # a node that probes after it has closed its port would look faulty
+
     async def close(self) -> None:
         await self._scope.close()
         self._pauses.stop()
 
     def health(self) -> list[str]:
         own = self._context.image().brokers.get(self._context.node_id)
-        return [f"impaired: {own.impairment}"] if own is not None and own.impairment else []
+        if own is None or not own.impairment or own.broker_epoch != self._context.lifecycle.broker_epoch:
+            return []
+        return [f"impaired: {own.impairment}"]
 
     def warnings(self) -> list[NodeWarning]:
         """Report the symptoms that no impaired broker accounts for."""
@@ -89,7 +95,7 @@ class Health(Component):
             await wait_for_tick(self._context.clock, TICK_MS)
             self._pauses.tick()
             now_ms = self._context.clock.monotonic_ms()
-            if now_ms >= self._next_round_ms or self._is_troubled():
+            if not self._is_stopping and (now_ms >= self._next_round_ms or self._is_troubled()):
                 self._check(now_ms)
 
     def _is_troubled(self) -> bool:

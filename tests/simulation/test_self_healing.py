@@ -1,9 +1,12 @@
 """P12: one lasting fault for each mechanism, and what operators are told. `scripts/test --full` runs all cases."""
 
+import asyncio
+
 import grpc
 import pytest
 
 from logcluster.cli.admin.brokers import _health, _what_is_wrong
+from logcluster.node.health import Health
 from logcluster.overview.cluster_checks import broker_states
 from logcluster.sim.lasting import faults
 from logcluster.sim.lasting.run import run_case
@@ -198,4 +201,17 @@ def test_a_leader_with_a_slow_disk_is_patient_with_its_followers():
             await stage.sleep(500)
         assert stage.partition("t") == before
 
+    play(script)
+
+
+def test_a_node_that_takes_long_to_stop_is_not_blamed(monkeypatch):
+    async def close_late(self, close=Health.close):  # as if another listener were still draining
+        await asyncio.sleep(5)
+        await close(self)
+
+    async def script(stage):
+        await stage.machine(stage.others(stage.controller())[0]).stop()
+        assert not any(broker.impairment for broker in stage.image.brokers.values())
+
+    monkeypatch.setattr(Health, "close", close_late)
     play(script)

@@ -266,6 +266,8 @@ class ControllerDriver:
         )
         for broker in self.committed.brokers.values():
             self._scope.spawn(self._probe(self._active, broker), name=f"probe-{broker.broker_id}")
+            if broker.impairment:  # the previous controller may have resigned before it saw the commit
+                log.warning("broker_impaired", broker_id=broker.broker_id, evidence=broker.impairment)
 
     def _deactivate(self) -> None:
         active, self._active = self._active, None
