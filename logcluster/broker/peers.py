@@ -59,7 +59,7 @@ class RetryPolicy:
 
 
 class Peers:
-    """Routes requests to this broker or to another one. It keeps no state between requests.
+    """Routes requests to this broker or to another one.
 
     Args:
         broker_id: the ID of this broker.
@@ -69,6 +69,8 @@ class Peers:
         self._channels = channels
         self._broker_id = broker_id
         self._clock = clock
+        self._latency_ms = 0
+        """Of the latest request that succeeded. The next one gets twice as long before it is repeated."""
 
     async def call(
         self,
@@ -95,8 +97,9 @@ class Peers:
                 an earlier one was not.
         Cancellation: the request may have been applied.
         """
-        deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        attempt_ms_max = timeout_ms if policy.attempt_timeout_ms is None else policy.attempt_timeout_ms
+        called_ms = self._clock.monotonic_ms()
+        deadline_ms = called_ms + timeout_ms
+        attempt_ms_max = max(policy.attempt_timeout_ms or timeout_ms, 2 * self._latency_ms)
         may_be_applied = False
         while True:
             if is_late():
@@ -104,7 +107,7 @@ class Peers:
             began_ms = self._clock.monotonic_ms()
             attempt_ms = max(1, min(deadline_ms - began_ms, attempt_ms_max))
             try:
-                return await self.call_once(await locate(), local=local, remote=remote, timeout_ms=attempt_ms)
+                response = await self.call_once(await locate(), local=local, remote=remote, timeout_ms=attempt_ms)
             except LogClusterError as error:
                 if not is_retriable(error) or self._clock.monotonic_ms() + policy.backoff_ms >= deadline_ms:
                     if may_be_applied and error.definite:
@@ -113,6 +116,9 @@ class Peers:
                         ) from error
                     raise
                 may_be_applied = may_be_applied or not error.definite
+            else:
+                self._latency_ms = self._clock.monotonic_ms() - called_ms
+                return response
             if self._clock.monotonic_ms() - began_ms > attempt_ms // 2:  # a leader may give up before the deadline
                 attempt_ms_max *= 2
             on_retry()

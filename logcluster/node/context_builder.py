@@ -20,6 +20,7 @@ from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -91,7 +92,9 @@ class ContextBuilder:
             turns=turns,
             access=access,
             deep_check=config.broker.validate_records,
-            add_to_transaction=link if config.is_broker else None,
+            joiner=TransactionJoiner(
+                link if config.is_broker else None, clock=clock, may_be_replaced=broker.isolation.may_be_replaced
+            ),
             storage=broker.storage_quotas,
             new_logs=broker.replicas.new_logs,
             end_turn=self._turn_end.run,

@@ -53,6 +53,7 @@ class CoordinatorStore(Component):
             on_fault=context.on_fault,
             allowance_ms=context.lifecycle.pauses.allowance_ms,
         )
+        runtime.may_be_replaced = lambda shard: context.isolation.successor(shard) is not None
         runtime.listen(self.loads)
         context.loader.subscribe(runtime)
         return runtime

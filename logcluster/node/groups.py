@@ -46,8 +46,6 @@ class Groups(Component):
         topics = CurrentTopics(context.image)
         coordinator = GroupCoordinator(_settings(section), topics)
         self.runtime = context.components.require(CoordinatorStore).runtime(coordinator, GroupRecordCodec())
-        # Heartbeats write nothing, so members would not notice that their coordinator can no longer commit.
-        self.runtime.may_be_replaced = lambda shard: context.isolation.successor(shard) is not None
         self.topic = InternalTopic(
             GROUP_TOPIC,
             InternalTopicSettings(

@@ -91,7 +91,12 @@ class Transactions(Component):
             coordinator, self.runtime, codec=codec, image=context.image, clock=clock, scope=self._scope
         )
         client = CoordinatorClient(
-            topic, local=self.host.add, broker_id=context.node_id, channels=channels, clock=clock
+            topic,
+            local=self.host.add,
+            broker_id=context.node_id,
+            channels=channels,
+            clock=clock,
+            is_isolated=context.isolation.is_isolated,
         )
         self.add = AddBatcher(client, scope=self._scope)
         context.storage_quotas.waiting += (self.prepared.waiting_sizes,)

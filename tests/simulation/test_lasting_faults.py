@@ -103,7 +103,7 @@ def test_a_case_passes_and_replays_in_another_process():
     )
     [result] = json.loads(done.stdout)["results"]
     assert result["fenced"] == result["faulty"]
-    assert len(result["gaps_ms"]) == 7
+    assert len(result["gaps_ms"]) == 8
     assert run.run_case(result["case"], hold_ms=3_000).trace_hash == result["trace_hash"]
 
 

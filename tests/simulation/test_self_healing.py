@@ -56,6 +56,11 @@ def test_workers_leave_a_broker_that_cannot_store_their_outcomes():
 
 
 @pytest.mark.medium
+def test_kafka_transactions_leave_a_broker_that_is_cut_off():
+    assert findings("three/isolated-drop/voter") == []
+
+
+@pytest.mark.medium
 def test_a_frozen_cluster_continues_unchanged():
     assert findings("three/all-frozen/all") == []
 
@@ -215,3 +220,17 @@ def test_a_node_that_takes_long_to_stop_is_not_blamed(monkeypatch):
 
     monkeypatch.setattr(Health, "close", close_late)
     play(script)
+
+
+@pytest.mark.medium
+def test_a_node_that_restarts_is_not_blamed():
+    async def script(stage):
+        for down_ms in range(600, 5_500, 230):
+            node_id = stage.others(stage.controller())[down_ms % 3]
+            stage.crash(node_id)
+            await stage.sleep(down_ms)
+            stage.start(node_id)
+            await stage.sleep(4_070)
+            assert not any(broker.impairment for broker in stage.image.brokers.values()), down_ms
+
+    play(script, brokers=4)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.model.errors import Disconnected, NotLeaderOrFollower
-from logcluster.model.internal_topics import is_internal
+from logcluster.model.internal_topics import INTERNAL_TOPICS, is_internal
 from logcluster.model.probes import probe
 
 
@@ -31,7 +31,7 @@ def refuse_idle_reader(leadership: Leadership) -> None:
 def fail_waiting_writers(leadership: Leadership) -> None:
     """End the waits for commits in a partition that may have another leader. Their outcome is unknown.
 
-    Coordinators keep waiting, because they cannot write anywhere else.
+    The journals of the catalog and of MQTT keep waiting, because they cannot write anywhere else.
     """
-    if not is_internal(leadership.replica.topic):
+    if leadership.replica.topic in INTERNAL_TOPICS or not is_internal(leadership.replica.topic):
         leadership.waiters.fail_all(Disconnected("the leader was cut off before the record was committed"))

@@ -42,7 +42,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DEADLINE_MS_MAX, REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.probes import probe
-from logcluster.model.transactions import AddToTransaction, is_token
+from logcluster.model.transactions import is_token
 from logcluster.record.batch import BatchHeader, validate_batch
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
@@ -159,7 +159,7 @@ class ProduceHandler:
     Args:
         turns: the budget that all long-running work on this event loop shares.
         deep_check: validate every record of each batch, not only its header and checksum.
-        add_to_transaction: called before the first batch of a transaction is written to a partition.
+        joiner: adds partitions to transactions; if None, transactional batches are refused.
         new_logs: creates the files of many logs together; if None, the first batch of each log does.
         end_turn: see `AppendBatcher`.
     """
@@ -174,13 +174,13 @@ class ProduceHandler:
         deep_check: bool = True,
         access: Access,
         storage: StorageQuotas | None = None,
-        add_to_transaction: AddToTransaction | None = None,
+        joiner: TransactionJoiner | None = None,
         new_logs: NewLogs | None = None,
         end_turn: Callable[[], None] | None = None,
     ) -> None:
         self._partitions = partitions
         self._new_logs = new_logs
-        self._joiner = TransactionJoiner(add_to_transaction, clock=clock)
+        self._joiner = joiner or TransactionJoiner(None, clock=clock)
         self._access = access
         self._storage = storage or StorageQuotas(tuple)
         self._clock = clock

@@ -6,6 +6,7 @@ are appended directly. Non-transactional batches are not affected.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from logcluster.broker.replication.leadership import Leadership
@@ -20,6 +21,7 @@ from logcluster.model.errors import (
     RequestTimedOut,
     UnsupportedVersion,
 )
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import UNCHECKED_BATCHES_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
 from logcluster.model.transactions import AddToTransaction, TransactionIdentity
@@ -58,9 +60,17 @@ class TransactionJoiner:
 
     Args:
         add: calls the coordinator; None if the node has no transaction support.
+        may_be_replaced: see `Isolation.may_be_replaced`.
     """
 
-    def __init__(self, add: AddToTransaction | None, *, clock: Clock) -> None:
+    def __init__(
+        self,
+        add: AddToTransaction | None,
+        *,
+        clock: Clock,
+        may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
+    ) -> None:
+        self._may_be_replaced = may_be_replaced
         self._add = add
         self._clock = clock
         self._unasked = None if add is None else UnverifiedTransactions(add)
@@ -132,10 +142,14 @@ class TransactionJoiner:
             failpoint("produce.after_enrolment")
             enrolment.grant(number)
         except LogClusterError as error:
+            if not error.definite:
+                enrolment.is_unanswered = is_announced
+            if error.retriable and (leadership.is_over or self._may_be_replaced(partition.topic_id_partition)):
+                # After any other error, a Kafka client would retry here.
+                raise NotLeaderOrFollower("the leader has changed, or is cut off from the other brokers") from None
             if error.definite:
                 raise
             probe("transactions.coordinator_silent")
-            enrolment.is_unanswered = is_announced
             raise CoordinatorNotAvailable(
                 f"the coordinator of transactional id {transactional_id!r} did not respond: {error.message}",
                 hint="nothing was written; send the batch again",

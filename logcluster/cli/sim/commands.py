@@ -542,7 +542,7 @@ def lasting(
     seed: Annotated[int, typer.Option("--seed", metavar="N", min=0, max=SEED_MAX, help="Seed of every case.")] = 1,
     hold: Annotated[
         int, typer.Option("--hold", metavar="SECONDS", min=1, max=3_600, help="Virtual time for which the fault lasts.")
-    ] = 30,
+    ] = 20,
     trace: Annotated[bool, typer.Option("--trace", help="Show the logs and the timeline of each case.")] = False,
     invariants: Annotated[
         bool, typer.Option("--invariants", help="Also check the invariants, which is slower.")

@@ -16,6 +16,7 @@ from logcluster.sim.event_loop import SimulationError
 from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.lasting.amqp import AmqpStream
 from logcluster.sim.lasting.kafka import KafkaStream
+from logcluster.sim.lasting.kafka_transactions import KafkaTransactionStream
 from logcluster.sim.lasting.mqtt import MqttStream
 from logcluster.sim.lasting.native import GroupStream, QueueStream, TransactionStream
 from logcluster.sim.lasting.sqs import SqsStream
@@ -29,6 +30,7 @@ _COORDINATOR_TOPICS: Final[dict[type[Stream], str]] = {
     GroupStream: GROUP_TOPIC,
     QueueStream: QUEUE_TOPIC,
     TransactionStream: TRANSACTION_TOPIC,
+    KafkaTransactionStream: TRANSACTION_TOPIC,
 }
 
 
@@ -46,7 +48,7 @@ async def start_load(world: World, faulty: Sequence[int]) -> list[Stream]:
         await placement.create_internal_topics(ring[0])
         streams: list[Stream] = []
         for kind in _COORDINATOR_TOPICS:
-            streams += [await placement.native(kind, route) for route in routes]
+            streams += [await placement.coordinated(kind, route) for route in routes]
         streams += [KafkaStream(world, route, await placement.topic("kafka", route)) for route in ring]
         streams += await placement.queues(AmqpStream, routes)
         streams += [placement.mqtt(route) for route in routes]
@@ -70,7 +72,7 @@ class _Placement:
     async def create_internal_topics(self, route: Route) -> None:
         """The cluster creates them on first use."""
         name = await self.topic("first", route)
-        kinds: list[type[Stream]] = [*_COORDINATOR_TOPICS, MqttStream]
+        kinds: list[type[Stream]] = [GroupStream, QueueStream, TransactionStream, MqttStream]
         streams = [kind(self._world, route, name, kind.kind) for kind in kinds]
         await _start(self._world, streams)
         for stream in streams:
@@ -79,15 +81,21 @@ class _Placement:
     async def topic(self, prefix: str, route: Route) -> str:
         """Create a topic with one partition, which the route's entry follows."""
         name = f"{prefix}-{route.entry}-{route.leader}"
-        others = sorted((one for one in self.brokers if one not in route), key=lambda one: one < route.leader)
+        others = self._others(route)
         await self._client.admin.create_topic(name, assignments=[[route.leader, route.entry, *others][:REPLICAS]])
         return name
 
-    async def native(self, kind: type[Stream], route: Route) -> Stream:
+    async def coordinated(self, kind: type[Stream], route: Route) -> Stream:
         if kind is QueueStream:
             return await self._native_queue(route)
         name = await self.topic(kind.kind, route)
-        return kind(self._world, route, name, self._key(name, _COORDINATOR_TOPICS[kind], route.entry))
+        stream = kind(self._world, route, name, self._key(name, _COORDINATOR_TOPICS[kind], route.entry))
+        if isinstance(stream, KafkaTransactionStream):
+            stream.group = self._key(name, GROUP_TOPIC, self._others(route)[0])
+        return stream
+
+    def _others(self, route: Route) -> list[int]:
+        return sorted((one for one in self.brokers if one not in route), key=lambda one: one < route.leader)
 
     async def _native_queue(self, route: Route) -> Stream:
         """The random ID of a queue's topic decides its coordinator, so create topics until one fits."""

@@ -15,13 +15,14 @@ from logcluster.sim.findings import Finding, Source
 from logcluster.sim.invariants import Invariants
 from logcluster.sim.lasting.cases import CASES, LAYOUTS, VOTERS, Case, Result
 from logcluster.sim.lasting.faults import FAULTS, FREEZE_MS, inject, repair
+from logcluster.sim.lasting.kafka import KafkaStream
 from logcluster.sim.lasting.load import start_load
 from logcluster.sim.lasting.native import GroupStream
 from logcluster.sim.lasting.stream import INTERVAL_MS, TIMEOUT_MS, Stream
 from logcluster.sim.log_capture import captured
 from logcluster.sim.world import World, WorldOptions
 
-HOLD_MS: Final = 30_000
+HOLD_MS: Final = 20_000
 GAP_MS_MAX: Final = 10_000
 SLOW_CLUSTER_GAP_MS_MAX: Final = 60_000
 RECOVERY_MS_MAX: Final = 90_000
@@ -186,10 +187,8 @@ class _Run:
         is_frozen = self._fault.effect == "freeze"
         if self._fault.scope == "cluster":
             return FREEZE_MS + GAP_MS_MAX if is_frozen else SLOW_CLUSTER_GAP_MS_MAX
-        is_at_frozen = (
-            is_frozen and stream.kind in ("amqp", "mqtt", "sqs") and self.result.faulty[0] in stream.contacted
-        )
-        return GAP_MS_MAX + (TIMEOUT_MS if stream.kind == "kafka" or is_at_frozen else 0)
+        stays = stream.kind in ("amqp", "mqtt", "sqs") and self.result.faulty[0] in stream.contacted
+        return GAP_MS_MAX + (TIMEOUT_MS if is_frozen and (stays or isinstance(stream, KafkaStream)) else 0)
 
     def _check_gaps(self, since_ms: int) -> None:
         gaps_ms = self.result.gaps_ms

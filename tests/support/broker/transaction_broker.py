@@ -20,6 +20,7 @@ from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
+from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.client.fetching.chunk import Chunk
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -105,7 +106,8 @@ class Broker:
         self.lead()
         finder: Any = SimpleNamespace(partition=lambda *_: self.partition, partition_by_id=self._by_id)
         common: Any = {"clock": self.clock, "disk": InlineDisk(), "turns": LoopBudget()}
-        self.produce_handler = ProduceHandler(finder, add_to_transaction=self.coordinator, **common, access=Access())
+        joiner = TransactionJoiner(self.coordinator, clock=self.clock)
+        self.produce_handler = ProduceHandler(finder, joiner=joiner, **common, access=Access())
         self.data = DataServicer(
             produce=self.produce_handler,
             fetch=FetchHandler(finder, **common, access=Access()),

@@ -32,6 +32,7 @@ class Cluster:
         self.leaders = list(leaders)
         self.attempts = []
         self.now_ms = 0
+        self.peers = Peers(self, broker_id=1, clock=self)
 
     def monotonic_ms(self):
         return self.now_ms
@@ -89,7 +90,7 @@ async def call(cluster, *, timeout_ms=1_000, **options):
     async def locate():
         return cluster.coordinator_of()
 
-    return await Peers(cluster, broker_id=1, clock=cluster).call(
+    return await cluster.peers.call(
         locate,
         local=lambda attempt_ms: cluster.attempt("local", attempt_ms),
         remote=cluster.attempt,
@@ -110,6 +111,13 @@ async def test_an_attempt_gets_more_time_after_a_timeout_but_ends_at_the_deadlin
     cluster = Cluster(NotCoordinator(), RequestTimedOut(), RequestTimedOut())
     await call(cluster, policy=RetryPolicy(backoff_ms=10, attempt_timeout_ms=200))
     assert [timeout_ms for _, timeout_ms in cluster.attempts] == [200, 200, 400, 370]
+
+
+async def test_a_slow_request_gives_the_next_one_more_time():
+    cluster = Cluster(RequestTimedOut())
+    for _ in range(3):
+        await call(cluster, policy=RetryPolicy(backoff_ms=10, attempt_timeout_ms=200))
+    assert [timeout_ms for _, timeout_ms in cluster.attempts] == [200, 400, 420, 200]
 
 
 async def test_retries_stop_before_the_deadline_with_the_last_error():

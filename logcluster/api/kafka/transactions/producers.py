@@ -39,8 +39,6 @@ WITH_NEXT_EPOCH: Final = 5
 """From this version of EndTxn on a producer is told the epoch of its next transaction."""
 INVALID_PRODUCER_ID_MAPPING: Final = 49
 OPERATION_NOT_ATTEMPTED: Final = 55
-ADD_TIMEOUT_MS: Final = 2_000
-"""Who waits longer for the end of the transaction before is told to ask again: other requests wait behind this one."""
 
 
 class _Known(NamedTuple):
@@ -127,7 +125,7 @@ class KafkaTransactionRequests:
         ]
         codes: dict[tuple[str, int], int] = {}
         try:
-            refused = await self._transactions.add_partitions(caller, transaction, named, timeout_ms=ADD_TIMEOUT_MS)
+            refused = await self._transactions.add_partitions(caller, transaction, named, timeout_ms=REQUEST_TIMEOUT_MS)
             codes = {key: coordinator_error_code(error) for key, error in refused.items()}
             others = OPERATION_NOT_ATTEMPTED if refused else 0
         except LogClusterError as error:
@@ -150,7 +148,7 @@ class KafkaTransactionRequests:
         response = ADD_OFFSETS.response
         transaction = TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch)
         try:
-            await self._transactions.add_group(caller, transaction, request.group_id, timeout_ms=ADD_TIMEOUT_MS)
+            await self._transactions.add_group(caller, transaction, request.group_id, timeout_ms=REQUEST_TIMEOUT_MS)
         except LogClusterError as error:
             return response(error_code=_code(ADD_OFFSETS, request.version, error))
         return response(error_code=0)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import grpc
@@ -37,7 +37,9 @@ class CoordinatorClient:
         broker_id: int,
         channels: Channels,
         clock: Clock,
+        is_isolated: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_isolated = is_isolated
         self._topic = topic
         self._local = local
         self._peers = Peers(channels, broker_id=broker_id, clock=clock)
@@ -52,7 +54,7 @@ class CoordinatorClient:
         is_announced: bool = False,
         timeout_ms: int,
     ) -> int:
-        """See `AddToTransaction`. Retriable errors are retried until the timeout expires."""
+        """See `AddToTransaction`. Retriable errors are retried until the timeout, or until this broker is isolated."""
 
         async def locate() -> CoordinatorAddress:
             return self._topic.coordinator_of(transaction.transactional_id)
@@ -83,5 +85,10 @@ class CoordinatorClient:
             return (await stub.AddToTransaction(request, timeout=attempt_ms / 1000)).number
 
         return await self._peers.call(
-            locate, local=add_locally, remote=add_remotely, policy=RETRY_POLICY, timeout_ms=timeout_ms
+            locate,
+            local=add_locally,
+            remote=add_remotely,
+            policy=RETRY_POLICY,
+            timeout_ms=timeout_ms,
+            is_retriable=lambda error: error.retriable and not self._is_isolated(),
         )

@@ -15,7 +15,12 @@ from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
-from logcluster.broker.coordinators.transactions.marker_sender import MarkerSender, Participants, PendingMarkers
+from logcluster.broker.coordinators.transactions.marker_sender import (
+    MarkerSender,
+    Participants,
+    PendingMarkers,
+    WaitResult,
+)
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.core.coordinators.coverage import Coverage
@@ -54,6 +59,9 @@ from logcluster.runtime.scope import TaskScope
 
 log = get_logger("transactions")
 
+ADD_WAIT_MS_MAX: Final = 2_000
+"""How long an addition waits for the previous transaction. On a Kafka connection, other requests wait behind it."""
+RECHECK_MS: Final = 1_000
 LIST_TIMEOUT_MS: Final = 10_000
 RETRY_PAUSE_MS: Final = 5
 
@@ -143,9 +151,7 @@ class LocalTransactionHost(Listener):
             new_producer_id = await self._new_producer_id(deadline_ms)
             result = await self._init(request, new_producer_id, timeout_ms=self._remaining_ms(deadline_ms))
         if result.is_ending:
-            outcome = await self.marker_sender.wait(
-                request.transactional_id, timeout_ms=self._remaining_ms(deadline_ms)
-            )
+            outcome = await self._wait_for_markers(request.transactional_id, deadline_ms)
             if outcome == "moved":
                 raise NotCoordinator("the transactional id has moved to another coordinator")
             if outcome == "late":
@@ -188,14 +194,16 @@ class LocalTransactionHost(Listener):
                 transaction, partitions=partitions, groups=groups, is_announced=True, timeout_ms=timeout_ms
             )
 
-        async def ask(remaining_ms: int) -> int:
+        async def ask(_wait_ms: int) -> int:
+            remaining_ms = self._remaining_ms(deadline_ms)
             return await self._gathered(
                 transaction, partitions=partitions, groups=groups, queues=queues, timeout_ms=remaining_ms
             )
 
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         must_wait = self.marker_sender.of(transaction.transactional_id) is not None
-        return await self._behind_the_last(transaction.transactional_id, ask, deadline_ms, must_wait=must_wait)
+        until_ms = min(deadline_ms, self._clock.monotonic_ms() + ADD_WAIT_MS_MAX)
+        return await self._behind_the_last(transaction.transactional_id, ask, until_ms, must_wait=must_wait)
 
     async def _behind_the_last(
         self, transactional_id: str, ask: Callable[[int], Awaitable[Response]], deadline_ms: int, *, must_wait: bool
@@ -208,7 +216,7 @@ class LocalTransactionHost(Listener):
         """
         while True:
             if must_wait:
-                await self.marker_sender.wait(transactional_id, timeout_ms=self._remaining_ms(deadline_ms))
+                await self._wait_for_markers(transactional_id, deadline_ms)
             try:
                 return await ask(self._remaining_ms(deadline_ms))
             except ConcurrentTransactions:
@@ -216,6 +224,15 @@ class LocalTransactionHost(Listener):
                     raise
                 await self._clock.sleep_ms(RETRY_PAUSE_MS)
                 must_wait = True
+
+    async def _wait_for_markers(self, transactional_id: str, deadline_ms: int) -> WaitResult:
+        """Raises CoordinatorNotAvailable once this broker is cut off, because the markers would never arrive."""
+        while True:
+            remaining_ms = self._remaining_ms(deadline_ms)
+            outcome = await self.marker_sender.wait(transactional_id, timeout_ms=min(remaining_ms, RECHECK_MS))
+            if outcome != "late" or remaining_ms <= RECHECK_MS:
+                return outcome
+            self._runtime.serving_shard_of(transactional_id)
 
     def _is_continued(self, transactional_id: str) -> bool:
         """Is a transaction being ended that the next one continues?"""

@@ -21,6 +21,7 @@ from logcluster.api.kafka.transactions.producers import (
     OPERATION_NOT_ATTEMPTED,
     KafkaTransactionRequests,
 )
+from logcluster.broker.coordinators.transactions.host import ADD_WAIT_MS_MAX
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
@@ -294,7 +295,7 @@ async def test_who_commits_offsets_is_told_what_it_knows(
 
 def test_nobody_waits_long_for_the_transaction_before() -> None:
     """Other requests of the connection wait behind it."""
-    assert producers.ADD_TIMEOUT_MS < producers.REQUEST_TIMEOUT_MS
+    assert ADD_WAIT_MS_MAX < producers.REQUEST_TIMEOUT_MS
 
 
 @pytest.mark.parametrize(
