@@ -220,17 +220,3 @@ def test_a_node_that_takes_long_to_stop_is_not_blamed(monkeypatch):
 
     monkeypatch.setattr(Health, "close", close_late)
     play(script)
-
-
-@pytest.mark.medium
-def test_a_node_that_restarts_is_not_blamed():
-    async def script(stage):
-        for down_ms in range(600, 5_500, 230):
-            node_id = stage.others(stage.controller())[down_ms % 3]
-            stage.crash(node_id)
-            await stage.sleep(down_ms)
-            stage.start(node_id)
-            await stage.sleep(4_070)
-            assert not any(broker.impairment for broker in stage.image.brokers.values()), down_ms
-
-    play(script, brokers=4)

@@ -94,7 +94,8 @@ class Evidence:
             # A link that is old when it first counts leads to a node that has just returned. Reconnecting takes time.
             wait_ms = 2 * timeout_ms if age_ms > timeout_ms + HEARSAY_MS else HEARSAY_MS
             from_ms = self._lasting_from_ms[source, target] = known.get((source, target), now_ms + wait_ms)
-            symptoms.append(Symptom(source, target, age_ms, now_ms >= from_ms and age_ms >= timeout_ms))
+            received_ms, _ = self._reports[source]
+            symptoms.append(Symptom(source, target, age_ms, received_ms >= from_ms and age_ms >= timeout_ms))
         self.symptoms = tuple(sorted(symptoms))
 
     def _complaints(self) -> Iterator[tuple[int, int, int]]:

@@ -91,6 +91,16 @@ def test_a_returning_node_has_time_to_reconnect():
     assert lasting_seconds(running=range(10, 20))[0] == 14
 
 
+def test_a_report_from_before_the_next_probe_does_not_blame_a_node_that_has_restarted():
+    evidence = Evidence()
+    evidence.add(1, NodeReport(), now_ms=3_000)
+    for now_ms in (3_000, 3_900):
+        evidence.add(0, NodeReport(failing_ms={1: now_ms}), now_ms=now_ms)
+        evidence.update(now_ms=now_ms, timeout_ms=2_500)
+    evidence.update(now_ms=4_800, timeout_ms=2_500)
+    assert [one.is_lasting for one in evidence.symptoms] == [False]
+
+
 class Process:
     def __init__(self):
         self.now_ms = 0
