@@ -99,6 +99,7 @@ class ContextBuilder:
             new_logs=broker.replicas.new_logs,
             end_turn=self._turn_end.run,
         )
+        produce.may_be_replaced = broker.isolation.may_be_replaced
         budget = security.request_budget(access)
         environment.settings.watch(lambda current: current.listeners.request_bytes_max, budget.resize)
         environment.settings.watch(lambda current: current.broker.validate_records, produce.set_deep_check)

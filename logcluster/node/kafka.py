@@ -74,6 +74,7 @@ class Kafka(Component):
             access=context.access,
             quotas=context.quotas,
             has_transactions=lambda: context.image().feature_level >= TRANSACTIONS_LEVEL,
+            is_replaced=lambda: context.isolation.is_replaced,
             ssl=tls.server_context if tls else None,
             connections_max=config.listeners.connections_max,
             turns=context.turns,
@@ -81,6 +82,7 @@ class Kafka(Component):
             scope=scope,
             budget=context.request_budget,
         )
+        context.isolation.on_cut_off = self.listener.close_connections
         context.settings.watch(lambda current: current.listeners.connections_max, self._set_connections_max)
 
     def _set_connections_max(self, connections_max: int) -> None:

@@ -79,7 +79,7 @@ class KafkaBrokers:
         While it is not in `all`, another one that is: clients fail when they are not told where the controller is.
         """
         if self.find(self.broker_id) is not None:
-            return self.broker_id
+            return self.likely_coordinator(self.broker_id)
         return next((broker.broker_id for broker in self.all()), NO_BROKER_ID)
 
     def fenced(self) -> list[KafkaBroker]:

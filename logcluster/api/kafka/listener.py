@@ -47,6 +47,7 @@ class KafkaListener:
         access: authorizes callers.
         quotas: decides for how long clients are throttled; by default they never are.
         has_transactions: see `ApiVersions`.
+        is_replaced: connections are refused while it returns True; see `Isolation.is_replaced`.
         ssl: the server context, or None for plaintext.
         connections_max: further connections are closed immediately.
         idle_ms_max: a connection that is idle for this long is closed.
@@ -68,6 +69,7 @@ class KafkaListener:
         access: Access,
         quotas: Quotas | None = None,
         has_transactions: Callable[[], bool] = lambda: False,
+        is_replaced: Callable[[], bool] = lambda: False,
         ssl: ssl_module.SSLContext | None = None,
         connections_max: int = CLIENT_CONNECTIONS_MAX,
         idle_ms_max: int = IDLE_MS_MAX,
@@ -82,6 +84,7 @@ class KafkaListener:
         self.certificates.on_blocked(self._look_again)
         self._authentication = authentication
         self._access = access
+        self._is_replaced = is_replaced
         self.quotas = quotas or Quotas(clock=clock)
         if authentication is not None:
             self.served |= {one.api.key: one for one in SaslRequests(authentication, clock=clock).served()}
@@ -133,9 +136,13 @@ class KafkaListener:
         Cancellation: the listener stays stopping; call again with 0 to finish at once.
         """
         await self.ports.drain(grace_ms, finish=KafkaConnection.finish, is_busy=lambda one: bool(one.open_count))
+        self.close_connections()
+        await self.scope.close()
+
+    def close_connections(self) -> None:
+        """Disconnect all clients. That ends their requests, and makes them refresh their metadata."""
         for connection in self.ports:
             connection.close()
-        await self.scope.close()
 
     def statistics(self) -> dict[str, int]:
         """Counts since the start, and what is open now."""
@@ -150,7 +157,7 @@ class KafkaListener:
 
     def connection_opened(self, connection: KafkaConnection) -> None:
         """Take a connection in, if there is a place for it."""
-        if not self.ports.admit(connection):
+        if not self.ports.admit(connection) or self._is_replaced():
             connection.close()
 
     def _log_refusal(self) -> None:

@@ -32,6 +32,10 @@ class Isolation:
     Args:
         is_out_of_contact: see `BrokerLifecycle.is_out_of_contact`.
         on_successors: called after every `update` that leaves `successors`.
+
+    Attributes:
+        on_cut_off: called once when the broker is isolated and has `successors`.
+        is_replaced: it is isolated, and other brokers have probably taken over everything that it could serve.
     """
 
     def __init__(
@@ -51,7 +55,8 @@ class Isolation:
         self._successors: tuple[int, ...] = ()
         self._lost_contact_ms: int | None = None
         self._cut_off_ms: int | None = None
-        self._is_isolated = False
+        self._is_isolated = self._is_cut_off = self.is_replaced = False
+        self.on_cut_off: Callable[[], None] = lambda: None
 
     @property
     def successors(self) -> tuple[int, ...]:
@@ -71,7 +76,7 @@ class Isolation:
 
     def may_be_replaced(self, key: TopicIdPartition) -> bool:
         """Whether a partition has a `successor`."""
-        partition = self._image().partition(key.topic_id, key.partition)
+        partition = self._image().partition(key.topic_id, key.partition) if self._successors else None
         return partition is not None and self.successor(partition) is not None
 
     def update(self, links: Mapping[int, Link], *, now_ms: int, timeout_ms: int, allowance_ms: int) -> None:
@@ -90,6 +95,20 @@ class Isolation:
         if is_isolated and not self._is_isolated:
             log.warning("broker_isolated", rivals=list(self._successors))
         self._is_isolated = is_isolated
+        if not (is_isolated and self._successors):
+            self._is_cut_off = self.is_replaced = False
+        elif not self._is_cut_off:
+            self._is_cut_off, self.is_replaced = True, not self._may_be_needed()
+            self.on_cut_off()
+
+    def _may_be_needed(self) -> bool:
+        """Whether it may be the last survivor, and holds the only replica of a partition."""
+        reports = (self._evidence.report_of(key, since_ms=self._lost_contact_ms or 0) for key in self._successors)
+        return not any(report and report.has_controller for report in reports) and any(
+            partition.replicas == (self._broker_id,)
+            for topic in self._image().topics.values()
+            for partition in topic.partitions.values()
+        )
 
     def _is_lasting(self, links: Mapping[int, Link], now_ms: int, timeout_ms: int) -> bool:
         """Whether this broker is blamed for a fault that has lasted about five seconds, and is still there."""

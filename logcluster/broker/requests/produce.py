@@ -36,10 +36,12 @@ from logcluster.model.errors import (
     InvalidProducerEpoch,
     InvalidRequest,
     LogClusterError,
+    NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
     RequestTimedOut,
     UnknownServerError,
 )
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DEADLINE_MS_MAX, REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.probes import probe
 from logcluster.model.transactions import is_token
@@ -180,6 +182,8 @@ class ProduceHandler:
     ) -> None:
         self._partitions = partitions
         self._new_logs = new_logs
+        self.may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
+        """See `Isolation.may_be_replaced`."""
         self._joiner = joiner or TransactionJoiner(None, clock=clock)
         self._access = access
         self._storage = storage or StorageQuotas(tuple)
@@ -244,6 +248,8 @@ class ProduceHandler:
         partition, leadership = place.partition, place.leadership
         if leader_epoch is not None and leader_epoch != leadership.leader_epoch:
             leadership = partition.require_leader(leader_epoch)
+        if not call.acks_all and self.may_be_replaced(partition.topic_id_partition):
+            raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
         if isinstance(batch, bytes):
             if not batch:
                 raise InvalidRequest("a produce request must contain a batch or at least one record")

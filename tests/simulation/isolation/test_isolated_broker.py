@@ -11,6 +11,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.sim.workload.kafka.cluster import AGES, NO_ID, Cluster
 
+KAFKA_API_VERSIONS = bytes.fromhex("0000000a 0012 0000 00000001 0000")
 MQTT_CONNECT = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01d"
 
 
@@ -92,15 +93,33 @@ def test_kafka_clients_are_sent_to_a_broker_that_knows_better():
             metadata = await kafka.ask(connection, MetadataRequest(topics=topics, allow_auto_topic_creation=False))
             found = await kafka.ask(connection, FindCoordinatorRequest(key="g", key_type=0, coordinator_keys=["g"]))
             named = [*(topic.partitions[0].leader_id for topic in metadata.topics), found.coordinators[0].node_id]
-            return [broker_id == isolated for broker_id in named]
+            return [broker_id == isolated for broker_id in (*named, metadata.controller_id)]
 
-        assert await names_itself() == [True, True, True]
+        assert await names_itself() == [True, True, True, True]
         cut(cluster, isolated)
         await asyncio.sleep(10)
-        assert await names_itself() == [False, True, False]
+        assert connection.is_over
+        connection = await kafka.connection(endpoint)  # accepted, because of the topic "alone"
+        assert await names_itself() == [False, True, False, False]
         kafka.close()
 
     run(script, serves_kafka=True)
+
+
+def test_a_leader_that_is_cut_off_stops_acknowledging_by_itself():
+    async def script(cluster, client):
+        await client.admin.create_topic("t", assignments=[[1, 2, 0]])
+        async with client.producer(acks=1, idempotent=False) as producer:
+            await producer.send("t", b"before")
+            cut(cluster, 1)
+            await asyncio.sleep(4)
+            await producer.send("t", b"during")
+        cluster.world.heal_all()
+        await asyncio.sleep(3)
+        async with client.consumer("t", start="earliest", until="latest") as consumer:
+            assert b"during" in [record.value async for record in consumer]
+
+    run(script)
 
 
 def test_a_write_that_cannot_be_committed_fails_long_before_its_timeout():
@@ -116,7 +135,9 @@ def test_a_write_that_cannot_be_committed_fails_long_before_its_timeout():
     run(script)
 
 
-@pytest.mark.parametrize(("protocol", "greeting"), [("amqp", b"AMQP\x00\x00\x09\x01"), ("mqtt", MQTT_CONNECT)])
+@pytest.mark.parametrize(
+    ("protocol", "greeting"), [("amqp", b"AMQP\x00\x00\x09\x01"), ("mqtt", MQTT_CONNECT), ("kafka", KAFKA_API_VERSIONS)]
+)
 def test_an_isolated_broker_closes_connections_until_it_is_back(protocol, greeting):
     async def script(cluster, client):
         async def connect(broker_id):
