@@ -161,7 +161,7 @@ def write_fetched(
 
 def _write_part(part: PartitionRecords, *, version: int, is_flexible: bool) -> tuple[Buffer, ...]:
     head = _head(part, version, is_flexible=is_flexible)
-    return (head, part.records, _tags(part)) if is_flexible else (head, part.records)
+    return (head, part.records, _tags(part, version)) if is_flexible else (head, part.records)
 
 
 def _head(part: PartitionRecords, version: int, *, is_flexible: bool) -> bytes:
@@ -180,13 +180,13 @@ def _head(part: PartitionRecords, version: int, *, is_flexible: bool) -> bytes:
     return head + size(len(part.records), is_flexible=is_flexible)
 
 
-def _tags(part: PartitionRecords) -> bytes:
+def _tags(part: PartitionRecords, version: int) -> bytes:
     """What stands behind the records: where the client's history parts from the leader's, and who leads instead."""
     if part.diverging_epoch is None and part.leader is None:
         return b"\x00"
     fields: list[tuple[int, bytes]] = []
     if part.diverging_epoch is not None:
         fields.append((_DIVERGING_TAG, _DIVERGING.pack(*part.diverging_epoch) + b"\x00"))
-    if part.leader is not None:
+    if part.leader is not None and version >= WITH_ENDPOINTS:  # kafka-python fails on a leader without an address
         fields.append((_LEADER_TAG, write_leader(part.leader)))
     return tagged(fields)

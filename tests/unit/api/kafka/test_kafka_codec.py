@@ -217,7 +217,7 @@ def test_fetch_answers_are_written_as_clients_read_them(version: int, wanted: li
             assert got.records == part.records
             epoch, leader = got.diverging_epoch, got.current_leader
             assert (epoch and (epoch.epoch, epoch.end_offset)) == (part.diverging_epoch if version >= 12 else None)
-            assert (leader and (leader.leader_id, leader.leader_epoch)) == (part.leader if version >= 12 else None)
+            assert (leader and (leader.leader_id, leader.leader_epoch)) == (part.leader if version >= 16 else None)
     named = [(node.node_id, node.host, node.port, node.rack) for node in answer.node_endpoints or ()]
     assert named == (ENDPOINTS if version >= 16 else [])
 
