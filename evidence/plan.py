@@ -112,7 +112,7 @@ def _workers(kind: str) -> list[str]:
 def _long(name: str, count: int, *arguments: str, prefix: str = "") -> Iterator[Part]:
     """Sharded by test instead of by file, because a few files hold most of the long tests."""
     for number in range(1, count + 1):
-        yield _pytest(f"{name}-{number:02}", 4, "-m", "long", f"--shard={number}/{count}", *arguments, prefix=prefix)
+        yield _pytest(f"{name}-{number:02}", 3, "-m", "long", f"--shard={number}/{count}", *arguments, prefix=prefix)
 
 
 def _folders(files: Iterable[str]) -> list[str]:
@@ -136,7 +136,7 @@ def _compiled(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
     for kind in ("unit", "cluster"):
         for number, shard in _shards(files[kind], 10):
             arguments = [*_workers(kind), *NOT_LONG, *without, *shard]
-            yield _pytest(f"compiled/{kind}-{number}", 3, *arguments, prefix=compiled)
+            yield _pytest(f"compiled/{kind}-{number}", 2, *arguments, prefix=compiled)
     yield from _long("compiled/long", 10, *_workers("unit"), *without, *_folders(files["unit"]), prefix=compiled)
     for number, shard in _shards(patching, 3):
         pure = f"env LOGCLUSTER_PURE=1 {compiled}"
@@ -172,7 +172,7 @@ def _simulator(seed: int) -> Iterator[Part]:
             _step(f"logcluster sim lasting --seed {seed} --jobs 1", *names),
             readers.counted("cases", len(names)),
         )
-        yield Part(f"lasting/{label}", [step], 3.5, is_single_core=True, read=read)
+        yield Part(f"lasting/{label}", [step], 4.5, is_single_core=True, read=read)
     first = seed * 10_000
     for number, workloads in enumerate(_combinations(random.Random(seed)), 1):
         flags = " ".join(f"--{workload}" for workload in workloads)
@@ -253,5 +253,5 @@ def _scenario(name: str, scenario: Scenario, target: str, *options: str) -> Part
         _step("python -c", f"from chaos.foreign.clients import KINDS; KINDS[{kind.name!r}].make()") for kind in built
     ]
     steps.append(_step(f"python -m chaos run --json --target {target}", *options, scenario.name))
-    minutes = (scenario.duration_s + 60) / 60
+    minutes = (scenario.duration_s + 20) / 60
     return Part(name, steps, minutes, read=readers.chaos_results, missing=missing)

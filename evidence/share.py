@@ -13,13 +13,13 @@ from evidence.plan import campaign
 
 ALWAYS: Final = ("gate/*", "ablations/*", "compiled/build", "fuzz-short", "sim-combined/*", "lasting/*")
 SHARES: Final = {
-    "compiled/unit-*": 3,
-    "compiled/cluster-*": 3,
+    "compiled/unit-*": 2,
+    "compiled/cluster-*": 2,
     "crash-points/*": 4,
-    "long/virtual-*": 4,
-    "long/cluster-*": 4,
-    "chaos/* chaos-secure/*": 6,
-    "chaos-matrix/*": 3,
+    "long/virtual-*": 3,
+    "long/cluster-*": 3,
+    "chaos/* chaos-secure/*": 4,
+    "chaos-matrix/*": 2,
     "differential *-suites/* bounds/*": 8,
 }
 """The minutes for each kind. A part that takes longer, like the soak, runs only in the campaign."""
