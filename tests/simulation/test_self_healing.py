@@ -5,6 +5,8 @@ import asyncio
 import grpc
 import pytest
 
+from logcluster.api.kafka.listener import KafkaListener
+from logcluster.broker.health.isolation import Isolation
 from logcluster.cli.admin.brokers import _health, _what_is_wrong
 from logcluster.node.health import Health
 from logcluster.overview.cluster_checks import broker_states
@@ -56,7 +58,10 @@ def test_workers_leave_a_broker_that_cannot_store_their_outcomes():
 
 
 @pytest.mark.medium
-def test_kafka_transactions_leave_a_broker_that_is_cut_off():
+def test_kafka_transactions_leave_a_broker_that_is_cut_off(monkeypatch):
+    """Errors alone must suffice, because a broker that may be the last survivor lets clients reconnect."""
+    monkeypatch.setattr(Isolation, "_may_be_needed", lambda self: True)
+    monkeypatch.setattr(KafkaListener, "close_connections", lambda self: None)
     assert findings("three/isolated-drop/voter") == []
 
 
@@ -220,3 +225,18 @@ def test_a_node_that_takes_long_to_stop_is_not_blamed(monkeypatch):
 
     monkeypatch.setattr(Health, "close", close_late)
     play(script)
+
+
+def test_a_commit_finishes_although_it_takes_longer_than_the_first_attempts():
+    async def script(stage):
+        await stage.send(await stage.writer(), "t")
+        async with (
+            stage.world.connect(stage.world.driver) as client,
+            client.consumer("t", group="g", start="earliest") as consumer,
+        ):
+            await consumer.read(1, timeout_ms=10_000)
+            stage.slow_disk(0, 3_500)
+            await consumer.commit()
+            stage.slow_disk(0, 0)
+
+    play(script, brokers=1)
