@@ -46,6 +46,8 @@ class Keeper:
     async def write(self, *_: Any, timeout_ms: int) -> None:
         self.asked.append(timeout_ms)
         if self.answers:
+            if isinstance(self.answers[0], RequestTimedOut):
+                await asyncio.sleep(0.9 * timeout_ms / 1000)
             raise self.answers.pop(0)
 
     async def read(self, *_: Any, timeout_ms: int) -> StoredQueue:
@@ -65,11 +67,10 @@ class Keeper:
 
 
 @in_virtual_time
-async def test_it_asks_again_and_gives_each_try_more_time() -> None:
+async def test_it_asks_again_and_allows_more_time_after_a_timeout() -> None:
     keeper = Keeper(RequestTimedOut(), NotCoordinator(), CoordinatorNotAvailable())
     await keeper.states().write(QUEUE, 1, 2, change(1), timeout_ms=10_000)
-    assert keeper.asked[:3] == [2_000, 4_000, 8_000]
-    assert len(keeper.asked) == 4 and 9_000 < keeper.asked[3] < 10_000
+    assert keeper.asked == [2_000, 4_000, 4_000, 4_000]
 
 
 @in_virtual_time
