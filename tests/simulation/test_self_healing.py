@@ -7,12 +7,14 @@ import pytest
 
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.broker.health.isolation import Isolation
+from logcluster.broker.queues import waiting
 from logcluster.cli.admin.brokers import _health, _what_is_wrong
 from logcluster.node.health import Health
 from logcluster.overview.cluster_checks import broker_states
 from logcluster.sim.lasting import faults
 from logcluster.sim.lasting.run import run_case
 from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.testing.pending import loaded_queues
 from logcluster.wire.gen.logcluster.internal.v1.controller_pb2 import ProbeRequest
 from logcluster.wire.gen.logcluster.internal.v1.controller_pb2_grpc import NodeServiceStub
 
@@ -186,7 +188,8 @@ def test_a_stale_view_is_avoided_or_else_marked():
     play(script)
 
 
-def test_a_worker_keeps_its_job_through_a_pause_that_outlasts_the_lock():
+@pytest.mark.parametrize("first_to_run", ["timer", "request"])
+def test_a_worker_keeps_its_job_through_a_pause_that_outlasts_the_lock(first_to_run):
     async def script(stage):
         await stage.send(await stage.writer(), "t")
         async with stage.world.connect(stage.world.driver) as client, client.queue("t", group="g") as queue:
@@ -194,6 +197,9 @@ def test_a_worker_keeps_its_job_through_a_pause_that_outlasts_the_lock():
             faults.inject(stage.world, faults.FAULTS["all-frozen"], [])
             await stage.sleep(40_000)
             faults.repair(stage.world)
+            if first_to_run == "request":
+                (driver,) = loaded_queues(stage.machine(stage.partition("t").leader_id).node)
+                await waiting.count(driver, driver._environment, timeout_ms=1_000)
             await stage.sleep(10_000)
             await delivery.ack()
 

@@ -313,6 +313,7 @@ class QueuePartitionDriver:
         if self.is_over or self.core is None:
             raise self._refusal()
         self.reader.follow_log()
+        self._allow_for_pause(self.core)  # the caller may expire locks before the timer has run
         return self.core
 
     @property
