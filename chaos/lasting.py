@@ -42,14 +42,20 @@ FAULTS: Final[Mapping[str, tuple[str, Fault]]] = {
     "slow-syncs": ("a leader's syncs take 2 s", _fault("slow-disk", "leader", delay_ms=2_000, syncs_only=True)),
     "frozen-leader": ("a leader is frozen", _fault("pause", "leader")),
 }
+GRPC_FAULTS: Final = ("rejected-node", "frozen-leader")
+"""These also run with gRPC clients, which the simulator lacks. In both, the leader does not learn of its successor."""
 
 
 def lasting_scenarios() -> dict[str, Scenario]:
-    """One scenario for each of `FAULTS`, and one to which the cluster must not react; by name."""
+    """The scenarios for `FAULTS` and `GRPC_FAULTS`, and one to which the cluster must not react; by name."""
     progress = Bounds(pause_s_max=PAUSE_S_MAX, acked_records_min=100)
     scenarios = [
         _scenario(name, f"{text}; writes and queues must resume within {PAUSE_S_MAX:.0f} s", fault, progress)
         for name, (text, fault) in FAULTS.items()
+    ]
+    scenarios += [
+        _scenario(f"{name}-grpc", f"as lasting-{name}, with gRPC clients", FAULTS[name][1], progress, carrier="grpc")
+        for name in GRPC_FAULTS
     ]
     no_harm = _scenario(
         "frozen-cluster",
@@ -60,14 +66,14 @@ def lasting_scenarios() -> dict[str, Scenario]:
     return {scenario.name: scenario for scenario in [*scenarios, no_harm]}
 
 
-def _scenario(name: str, description: str, fault: Fault, bounds: Bounds) -> Scenario:
+def _scenario(name: str, description: str, fault: Fault, bounds: Bounds, *, carrier: str = "lane") -> Scenario:
     return Scenario(
         name=f"lasting-{name}",
         description=description,
         duration_s=WARM_UP_S + FAULT_S + 2.0,
         settings={"groups": {"partitions": GroupsSection().partitions}},  # development clusters have fewer
         topics={TOPIC: Topic(partitions=PARTITIONS, config={"min.insync.replicas": "2"})},
-        clients=_clients(),
+        clients=_clients(carrier),
         stopped_before_proofs=["append", "probe"],
         proofs=[Clients(workload="queue-check", options={"topic": TOPIC, "records_min": 100})],
         faults=[fault],
@@ -75,7 +81,7 @@ def _scenario(name: str, description: str, fault: Fault, bounds: Bounds) -> Scen
     )
 
 
-def _clients() -> list[Clients]:
+def _clients(carrier: str) -> list[Clients]:
     """A steady load on every partition, with the library's default timeouts instead of the suite's shorter ones."""
     parameters = inspect.signature(connect).parameters
     timeouts = {
@@ -98,6 +104,6 @@ def _clients() -> list[Clients]:
         "handling_ms_max": 0,
     }
     return [
-        Clients(workload="append", options={**timeouts, **producer}),
-        Clients(workload="queue", options={**timeouts, **worker}),
+        Clients(workload="append", options={"carrier": carrier, **timeouts, **producer}),
+        Clients(workload="queue", options={"carrier": carrier, **timeouts, **worker}),
     ]
