@@ -6,9 +6,15 @@ import grpc
 import pytest
 
 from logcluster.api.kafka.listener import KafkaListener
+from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
+from logcluster.broker.coordinators.transactions.marker_sender import MarkerSender
 from logcluster.broker.health.isolation import Isolation
 from logcluster.broker.queues import waiting
 from logcluster.cli.admin.brokers import _health, _what_is_wrong
+from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError
+from logcluster.model.hashing import partition_of
+from logcluster.model.internal_topics import TRANSACTION_TOPIC
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.node.health import Health
 from logcluster.overview.cluster_checks import broker_states
 from logcluster.sim.lasting import faults
@@ -246,3 +252,52 @@ def test_a_commit_finishes_although_it_takes_longer_than_the_first_attempts():
             stage.slow_disk(0, 0)
 
     play(script, brokers=1)
+
+
+def test_nobody_waits_long_for_markers_that_do_not_arrive(monkeypatch):
+    added = []
+
+    async def add(self, identity, add=LocalTransactionHost.add, **options):
+        added.append((self, identity, options))
+        return await add(self, identity, **options)
+
+    async def script(stage):
+        async def time_to_fail(call, error):
+            began_ms = stage.world.now_ms
+            with pytest.raises(error):
+                await call
+            return stage.world.now_ms - began_ms
+
+        async with (
+            stage.world.connect(stage.world.driver) as client,
+            client.producer(transactional_id="x") as producer,
+            producer.transaction() as transaction,
+        ):
+            await transaction.send("t", b"")
+        host, identity, options = added[0]
+        following = TransactionIdentity("x", identity.producer_id, identity.producer_epoch + 1)
+        adding = host.add(following, **options | {"timeout_ms": 30_000})
+        assert await time_to_fail(adding, LogClusterError) < 3_000
+
+        shards = stage.image.topic_by_name(TRANSACTION_TOPIC).partitions
+        stage.isolate(shards[partition_of("x", len(shards))].leader_id)
+        waiting = host._wait_for_markers("x", host._clock.monotonic_ms() + 30_000)
+        assert await time_to_fail(waiting, CoordinatorNotAvailable) < 10_000
+
+    monkeypatch.setattr(LocalTransactionHost, "add", add)
+    monkeypatch.setattr(MarkerSender, "_send", lambda *_: None)
+    play(script)
+
+
+def test_a_request_sent_just_before_the_election_leaves_the_frozen_leader():
+    async def script(stage):
+        async with stage.world.connect(stage.world.driver) as client, client.producer() as producer:
+            await producer.send("t", b"")
+            faults.inject(stage.world, faults.FAULTS["frozen"], [0])
+            async with asyncio.timeout(7), asyncio.TaskGroup() as sends:
+                for _ in range(5):
+                    sends.create_task(producer.send("t", b""))
+                    await stage.sleep(600)
+            faults.repair(stage.world)
+
+    play(script)

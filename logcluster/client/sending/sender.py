@@ -426,19 +426,23 @@ class Sender:
             self._metadata.await_leaders(self._led_by(broker_id))
         if stalled:
             probe("client.producer.request_stalled")
+            self._cancel_overtaken()  # those that were too young when the metadata changed
         self._stall_timer = self._loop.call_later(self._stall_ms / 2000, self._run, self._look_for_stalls)
 
     def _metadata_changed(self) -> None:
         self._run(self._follow_leaders)
 
     def _follow_leaders(self) -> None:
+        self._cancel_overtaken()
+        self.wake_all()
+
+    def _cancel_overtaken(self) -> None:
         if self._accumulator.options.is_idempotent:
             limit_ms = self._clock.monotonic_ms() - self._stall_ms
             for flight in list(self._flights):
                 if flight.began_ms <= limit_ms and self._is_overtaken(flight):
                     probe("client.producer.request_overtaken_by_new_leader")
                     flight.cancel()
-        self.wake_all()
 
     def _is_overtaken(self, flight: _Flight) -> bool:
         """Whether some partition of the request is led by somebody else by now, or gone."""

@@ -10,7 +10,6 @@ from kafka_messages import ask
 
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import produce_error_code
-from logcluster.api.kafka.transactions import producers
 from logcluster.api.kafka.transactions.offsets import TXN_OFFSET_COMMIT, TransactionalOffsetRequests
 from logcluster.api.kafka.transactions.producers import (
     ADD_OFFSETS,
@@ -21,7 +20,6 @@ from logcluster.api.kafka.transactions.producers import (
     OPERATION_NOT_ATTEMPTED,
     KafkaTransactionRequests,
 )
-from logcluster.broker.coordinators.transactions.host import ADD_WAIT_MS_MAX
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.groups import GroupRequests
@@ -291,11 +289,6 @@ async def test_who_commits_offsets_is_told_what_it_knows(
 ) -> None:
     scene.host.refusal = error
     assert await commit_offsets(scene, version) == code
-
-
-def test_nobody_waits_long_for_the_transaction_before() -> None:
-    """Other requests of the connection wait behind it."""
-    assert ADD_WAIT_MS_MAX < producers.REQUEST_TIMEOUT_MS
 
 
 @pytest.mark.parametrize(
