@@ -2,20 +2,38 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
+from typing import Final
 
 from logcluster.model.errors import InvalidRecordState
 from logcluster.sim.lasting.stream import Stream
 from logcluster.sim.simulated_node import SimulatedNode
 
+OVERLAP_S: Final = 0.6
+SENDS_MAX: Final = 5
+
 
 class _ProducedStream(Stream):
+    """Sends more messages while one is slow, so that requests of several ages are in flight at a failover."""
+
     async def write(self, broker: SimulatedNode) -> None:
         async with self.world.connect(self.process) as client, client.producer() as producer:
             while True:
-                message = await self.next_message()
-                await producer.send(self.name, message)
-                self.acknowledged(message)
+                pending = {}
+                for _ in range(SENDS_MAX):
+                    message = await self.next_message()
+                    pending[message] = producer.send_nowait(self.name, message)
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(OVERLAP_S):
+                            await producer.flush()
+                        break
+                    if self.is_stopping:
+                        break
+                for outcome in pending.values():
+                    await outcome
+                for message in pending:
+                    self.acknowledged(message)
 
 
 class GroupStream(_ProducedStream):
