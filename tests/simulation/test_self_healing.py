@@ -1,6 +1,7 @@
 """P12: one lasting fault for each mechanism, and what operators are told. `scripts/test --full` runs all cases."""
 
 import asyncio
+import logging
 
 import grpc
 import pytest
@@ -19,6 +20,7 @@ from logcluster.node.health import Health
 from logcluster.overview.cluster_checks import broker_states
 from logcluster.sim.lasting import faults
 from logcluster.sim.lasting.run import run_case
+from logcluster.sim.log_capture import captured
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.testing.pending import loaded_queues
 from logcluster.wire.gen.logcluster.internal.v1.controller_pb2 import ProbeRequest
@@ -301,3 +303,18 @@ def test_a_request_sent_just_before_the_election_leaves_the_frozen_leader():
             faults.repair(stage.world)
 
     play(script)
+
+
+def test_a_new_controller_logs_the_impairment_that_it_inherits():
+    async def script(stage):
+        faults.inject(stage.world, faults.FAULTS["hung-disk"], [4])
+        writer = await stage.writer()
+        writer.send("t")
+        await stage.wait_until(lambda: stage.image.brokers[4].impairment, "it is impaired")
+        await stage.sleep(500)
+        with captured(stage.world, level=logging.WARNING, lines_max=None) as log:
+            stage.crash(stage.controller())
+            await stage.sleep(3_000)
+        assert any("broker_impaired" in line for line in log.lines)
+
+    play(script, brokers=5)
