@@ -318,3 +318,25 @@ def test_a_new_controller_logs_the_impairment_that_it_inherits():
         assert any("broker_impaired" in line for line in log.lines)
 
     play(script, brokers=5)
+
+
+def test_a_broker_that_was_directed_to_the_former_controller_is_not_fenced():
+    async def script(stage):
+        former = stage.controller()
+        client = stage.machine(4).node.context.lifecycle._client
+
+        async def find_too_early():  # as if the voters had responded just before the election
+            del client.find
+            while client.controller_id in (None, former):
+                await client.discover()
+            client._controller_id = former
+            return await client.find()
+
+        stage.isolate(former)
+        client.find = find_too_early
+        with captured(stage.world, level=logging.WARNING, lines_max=None) as log:
+            await stage.sleep(8_000)
+        assert "find" not in vars(client)
+        assert not [line for line in log.lines if "broker_fenced broker_id=4" in line]
+
+    play(script, brokers=5)

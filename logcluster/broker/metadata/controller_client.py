@@ -125,7 +125,7 @@ class ControllerClient:
             if leader_id in self._voters and leader_id != self._failed_id:
                 self._controller_id = leader_id
             else:
-                await self._discover()
+                await self.discover()
         if self._controller_id is None:
             return None
         return self._channels.channel(self._voters[self._controller_id])
@@ -136,7 +136,7 @@ class ControllerClient:
 
     async def current_voters(self) -> Mapping[int, Endpoint]:
         """Probe the known voters, and return the latest voter set that any has reported; empty if none ever has."""
-        await self._discover()
+        await self.discover()
         return self._reported
 
     async def is_majority_down(self) -> bool:
@@ -147,7 +147,8 @@ class ControllerClient:
             responding = [probe for probe in probes if (await probe).term >= 0]
         return 2 * len(responding) <= len(voters)
 
-    async def _discover(self) -> None:
+    async def discover(self) -> None:
+        """Probe the voters, and update `controller_id`."""
         if self._discovery is None or self._discovery.done():
             self._discovery = self._scope.spawn(self._probe_voters(), name="discover")
         await asyncio.shield(self._discovery)

@@ -51,6 +51,7 @@ log = get_logger("lifecycle")
 
 RECONNECT_PAUSE_MS: Final = 20
 REGISTER_PAUSE_MS: Final = 100
+DISCOVERY_PAUSE_MS: Final = 200
 QUORUM_CHECK_MS: Final = 1_000
 """How often a controlled shutdown without a session checks that a controller can still be elected."""
 DUPLICATE_PATIENCE_MS: Final = 3_000
@@ -333,7 +334,12 @@ class BrokerLifecycle:
         stub: controller_pb2_grpc.ControllerServiceAsyncStub = controller_pb2_grpc.ControllerServiceStub(channel)
         call = stub.BrokerSession(self._heartbeats())
         try:
-            async with self.pauses.timeout(self._session_timeout_ms) as restart_timeout:
+            async with (
+                asyncio.timeout(None) as attempt,
+                TaskScope("session") as scope,
+                self.pauses.timeout(self._session_timeout_ms) as restart_timeout,
+            ):
+                scope.spawn(self._end_if_misdirected(attempt, self._client.controller_id), name="find-controller")
                 async for message in call:
                     restart_timeout()
                     await self._take(message)
@@ -348,6 +354,16 @@ class BrokerLifecycle:
         finally:
             call.cancel()
         raise Disconnected("the controller closed the session")
+
+    async def _end_if_misdirected(self, attempt: asyncio.Timeout, controller_id: int | None) -> None:
+        """Stop waiting for a former controller's first response, because its successor would fence this broker."""
+        await self._clock.sleep_ms(DISCOVERY_PAUSE_MS)
+        while not self.is_connected:
+            await self._client.discover()
+            if not self.is_connected and self._client.controller_id not in (None, controller_id):
+                attempt.reschedule(asyncio.get_running_loop().time())
+                return
+            await self._clock.sleep_ms(DISCOVERY_PAUSE_MS)
 
     async def _take(self, message: controller_pb2.BrokerSessionResponse) -> None:
         if not self.is_connected:
