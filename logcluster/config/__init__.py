@@ -29,6 +29,7 @@ from logcluster.config.overrides import (
     resolve_placeholders,
     setting_types,
 )
+from logcluster.config.pools import PoolsSection
 from logcluster.config.sections import (
     EXTERNAL_BOUND_PORT_KEYS,
     EXTERNAL_PORT_KEYS,
@@ -87,6 +88,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     amqp: AmqpSection = AmqpSection()
     mqtt: MqttSection = MqttSection()
     sqs: SqsSection = SqsSection()
+    pools: PoolsSection = PoolsSection()
     log: LogSection = LogSection()
     metrics: MetricsSection = MetricsSection()
 

@@ -207,6 +207,10 @@ REQUESTS: Final = (
         "logcluster_storage_quotas_used_up",
         "Topic prefixes that reject records because their storage quota is exhausted.",
     ),
+    _gauge("logcluster_pool_used_bytes", "Bytes that all users hold in a pool.", "pool"),
+    _gauge("logcluster_pool_size_bytes", "Size of a pool.", "pool"),
+    _gauge("logcluster_pool_largest_user_bytes", "Bytes of the user who holds the most in a pool.", "pool"),
+    _counter("logcluster_limit_refusals_total", "Requests and messages that a pool or limit refused.", "limit"),
     _counter("logcluster_authentication_failures_total", "Failed authentication attempts.", "listener"),
 )
 

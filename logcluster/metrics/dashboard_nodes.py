@@ -195,6 +195,19 @@ NODES: Final = Dashboard(
                     ("logcluster_storage_quotas_used_up{$nodes}", "exhausted storage quotas {{instance}}"),
                 ),
                 graph(
+                    "Pools",
+                    (
+                        "max by (pool) (logcluster_pool_used_bytes{$nodes} / logcluster_pool_size_bytes{$nodes})",
+                        "{{pool}}",
+                    ),
+                    (
+                        "max(logcluster_pool_largest_user_bytes{$nodes} / logcluster_pool_size_bytes{$nodes})",
+                        "largest user",
+                    ),
+                    unit="percentunit",
+                ),
+                graph("Refusals by limits", (rate("logcluster_limit_refusals_total", "limit"), "{{limit}}")),
+                graph(
                     "Authentication failures",
                     (rate("logcluster_authentication_failures_total", "listener"), "{{listener}}"),
                 ),

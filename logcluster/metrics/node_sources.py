@@ -9,6 +9,7 @@ from typing import NamedTuple, Protocol
 import psutil
 
 from logcluster.broker.replication.follower_reads import FollowerReads
+from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
@@ -150,6 +151,20 @@ def quota_source(throttled_ms: Counter[str], storage: StorageQuotas) -> Source:
             if quota != STORAGE_BYTES:  # nobody waits for that one
                 sink.put("logcluster_broker_throttled_seconds_total", throttled_ms[quota] / 1000, quota)
         sink.put("logcluster_storage_quotas_used_up", len(tuple(storage.exhausted)))
+
+    return collect
+
+
+def pool_source(pools: Pools) -> Source:
+    """The use of each pool, and the refusals by each limit."""
+
+    def collect(sink: Sink) -> None:
+        for name, pool in pools.items():
+            sink.put("logcluster_pool_used_bytes", pool.used_bytes, name)
+            sink.put("logcluster_pool_size_bytes", pool.bytes_max, name)
+            sink.put("logcluster_pool_largest_user_bytes", pool.largest_user_bytes, name)
+        for limit, count in pools.refusals.items():
+            sink.put("logcluster_limit_refusals_total", count, limit)
 
     return collect
 

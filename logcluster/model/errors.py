@@ -88,6 +88,7 @@ from logcluster.model.rights_errors import (
     ClusterAuthorizationFailed as ClusterAuthorizationFailed,
     GroupAuthorizationFailed as GroupAuthorizationFailed,
     IllegalSaslState as IllegalSaslState,
+    LimitExceeded as LimitExceeded,
     StorageQuotaExceeded as StorageQuotaExceeded,
     TopicAuthorizationFailed as TopicAuthorizationFailed,
     TransactionalIdAuthorizationFailed as TransactionalIdAuthorizationFailed,

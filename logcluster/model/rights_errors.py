@@ -103,3 +103,12 @@ class StorageQuotaExceeded(OverloadedError):
     retriable = True
     definite = True
     default_hint = "delete records, shorten `retention.ms`, or increase the quota; see `logcluster quota ls`"
+
+
+class LimitExceeded(OverloadedError):
+    """The user has reached its share of a pool, or the pool is full. Nothing was applied."""
+
+    code = 1080
+    retriable = False
+    definite = True
+    default_hint = "release what is no longer needed, or increase the setting with `logcluster config set`"

@@ -18,6 +18,7 @@ from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
+from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
@@ -98,6 +99,7 @@ class NodeContext:
     access: Access
     quotas: Quotas
     storage_quotas: StorageQuotas
+    pools: Pools
     request_budget: RequestBudget
     shared_connections: SharedConnections
     """The MQTT and SQS listeners assign it to their `ClientPorts.shared`."""

@@ -19,6 +19,7 @@ from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.offsets import OffsetRequests
+from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.node.authentication import NodeAuthentication
@@ -84,6 +85,8 @@ class ContextBuilder:
         rights = _known_rights(environment, broker.loader, self._quorum)
         security.watch(rights)
         access = security.access(rights)
+        pools = Pools(clock, config.pools, has_shares=lambda: not broker.loader.image.rights.is_open)
+        environment.settings.watch(lambda current: current.pools, pools.resize)
         hosted, link = HostedReplicas(broker.replicas, clock), TransactionLink(components)
         produce = ProduceHandler(
             broker.replicas,
@@ -148,6 +151,7 @@ class ContextBuilder:
             access=access,
             quotas=broker.quotas,
             storage_quotas=broker.storage_quotas,
+            pools=pools,
             request_budget=budget,
             shared_connections=shared_connections(environment.settings),
             produce=produce,

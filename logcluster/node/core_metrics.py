@@ -14,6 +14,7 @@ from logcluster.metrics.node_sources import (
     error_source,
     follower_read_source,
     node_source,
+    pool_source,
     quota_source,
     settings_source,
     tls_source,
@@ -41,6 +42,7 @@ class CoreMetrics(Component):
         if context.fetch.follower_reads is not None:
             metrics.add(follower_read_source(context.fetch.follower_reads))
         metrics.add(quota_source(context.quotas.throttled_ms, context.storage_quotas))
+        metrics.add(pool_source(context.pools))
         metrics.add(authentication_source(context.authentication.authenticator))
         if context.security.tls is not None:
             metrics.add(tls_source(context.security.tls))

@@ -27,6 +27,7 @@ _LIKE: Final[dict[type[LogClusterError], int]] = {
     errors.NotFound: errors.InvalidRequest.code,
     # Another try would have to wait for the end of a retention time: clients give up at once, and show the message.
     errors.StorageQuotaExceeded: POLICY_VIOLATION,
+    errors.LimitExceeded: POLICY_VIOLATION,
     errors.QueueFull: POLICY_VIOLATION,
     errors.TopicReadOnly: POLICY_VIOLATION,
 }

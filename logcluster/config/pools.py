@@ -1,0 +1,24 @@
+"""The sizes of the pools. Each setting `NAME_bytes_max` creates the pool `NAME` on every broker."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from logcluster.config.sections import Dynamic
+from logcluster.model.limits import MIB
+
+PoolBytes = Annotated[int, Meta(ge=1_024)]
+
+
+class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Memory that the users of one broker share. One user may take half of each pool."""
+
+    group_members_bytes_max: Dynamic[PoolBytes] = 128 * MIB
+    """Memory for the members of the groups that this broker coordinates."""
+
+    def sizes(self) -> dict[str, int]:
+        """Return the size of each pool by its name."""
+        return {key.removesuffix("_bytes_max"): getattr(self, key) for key in self.__struct_fields__}

@@ -1,0 +1,123 @@
+"""Pools: byte budgets that the users of one broker share.
+
+One user may hold half of a pool. The last eighth is reserved for users who hold little, so that several users at their
+limits still leave room for the others. A cluster without users has no shares.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from logcluster.model.errors import LimitExceeded
+
+RESERVE_DIVISOR: Final = 8
+SMALL_USER_DIVISOR: Final = 64
+
+
+class Pool:
+    """Counts the bytes that each user holds.
+
+    Args:
+        limit: the name of the setting that sizes the pool.
+        has_shares: returns whether the cluster has users.
+        on_refused: called with `limit` and the user for each refusal.
+    """
+
+    __slots__ = ("_has_shares", "_held", "_on_refused", "bytes_max", "limit", "used_bytes")
+
+    def __init__(
+        self,
+        limit: str,
+        bytes_max: int,
+        *,
+        has_shares: Callable[[], bool] = lambda: True,
+        on_refused: Callable[[str, str], None] = lambda _limit, _user: None,
+    ) -> None:
+        self.limit = limit
+        self.bytes_max = bytes_max
+        self.used_bytes = 0
+        self._has_shares = has_shares
+        self._on_refused = on_refused
+        self._held: dict[str, int] = {}
+
+    @property
+    def share_bytes(self) -> int:
+        """The most that one user may hold."""
+        return self.bytes_max // 2 if self._has_shares() else self.bytes_max
+
+    @property
+    def largest_user_bytes(self) -> int:
+        return max(self._held.values(), default=0)
+
+    def held_by(self, user: str) -> int:
+        return self._held.get(user, 0)
+
+    def fits(self, user: str, size: int) -> bool:
+        """Return whether the user may take `size` more bytes. A change that takes nothing always fits."""
+        used, bytes_max = self.used_bytes + size, self.bytes_max
+        if used <= bytes_max // 2 or size <= 0:
+            return True
+        if not self._has_shares():
+            return used <= bytes_max
+        held = self._held.get(user, 0) + size
+        if held > bytes_max // 2:
+            return False
+        if held <= bytes_max // SMALL_USER_DIVISOR:
+            # A failover or a lowered setting can put one user above the share. The others do not pay for that.
+            return used <= bytes_max or used - self._excess_bytes() <= bytes_max
+        unreserved = bytes_max - bytes_max // RESERVE_DIVISOR
+        return used <= unreserved or used - self._excess_bytes() <= unreserved
+
+    def check(self, user: str, size: int) -> None:
+        """Raise `LimitExceeded`, and report it, unless the size fits. This takes nothing: call `add` too."""
+        if self.fits(user, size):
+            return
+        self._on_refused(self.limit, user)
+        if self._has_shares() and self.held_by(user) + size > self.share_bytes:
+            message = f"user {user!r} has reached its share of `{self.limit}` ({self.share_bytes:,} bytes)"
+        else:
+            message = f"the broker has reached `{self.limit}` ({self.bytes_max:,} bytes)"
+        raise LimitExceeded(message, limit=self.limit)
+
+    def add(self, user: str, size: int) -> None:
+        """Count bytes whether or not they fit, because stored state must always load. A negative size releases."""
+        self.used_bytes += size
+        if held := self._held.get(user, 0) + size:
+            self._held[user] = held
+        else:
+            self._held.pop(user, None)
+
+    def account(self) -> Account:
+        """Open an account for state that is dropped as a whole, such as that of a leadership or a connection."""
+        return Account(self)
+
+    def _excess_bytes(self) -> int:
+        return max(0, self.largest_user_bytes - self.bytes_max // 2)
+
+
+class Account:
+    """The part of a pool that one owner of state has taken."""
+
+    __slots__ = ("_held", "check", "fits", "pool")
+
+    def __init__(self, pool: Pool) -> None:
+        self.pool = pool
+        self.fits, self.check = pool.fits, pool.check
+        self._held: dict[str, int] | None = {}
+
+    def add(self, user: str, size: int) -> None:
+        """Like `Pool.add`. It has no effect after `close`, so a late release is not counted twice."""
+        if self._held is None:
+            return
+        self.pool.add(user, size)
+        if held := self._held.get(user, 0) + size:
+            self._held[user] = held
+        else:
+            self._held.pop(user, None)
+
+    def close(self) -> None:
+        """Release everything. Idempotent."""
+        for user, size in (self._held or {}).items():
+            self.pool.add(user, -size)
+        self._held = None

@@ -1,0 +1,51 @@
+"""Pools, their shares, and how refusals are reported."""
+
+import pytest
+
+from logcluster.core.rights.pools import Pool
+from logcluster.model.errors import LimitExceeded
+
+
+def fill(pool, user):
+    while pool.fits(user, 1):
+        pool.add(user, 1)
+    return pool.held_by(user)
+
+
+def test_users_at_their_limits_leave_room_for_small_ones():
+    pool = Pool("limit", 640)
+    assert [fill(pool, f"user-{number}") for number in range(11)] == [320, 240, *[10] * 8, 0]
+
+
+def test_a_cluster_without_users_has_no_shares():
+    assert fill(Pool("limit", 640, has_shares=lambda: False), "anonymous") == 640
+
+
+def test_state_that_was_loaded_above_the_share_does_not_lock_out_other_users():
+    pool = Pool("limit", 640)
+    pool.add("large", 2_000)
+    assert [fill(pool, user) for user in ("large", "second", "third")] == [2_000, 240, 10]
+    assert pool.fits("large", 0)
+
+
+def test_a_refusal_is_reported_and_says_whose_limit_it_is():
+    refusals = []
+    pool = Pool("limit", 640, on_refused=lambda *refusal: refusals.append(refusal))
+    fill(pool, "first")
+    pool.check("second", 240)
+    with pytest.raises(LimitExceeded, match="'first' has reached its share"):
+        pool.check("first", 1)
+    with pytest.raises(LimitExceeded, match="the broker has reached"):
+        pool.check("second", 241)
+    assert refusals == [("limit", "first"), ("limit", "second")]
+
+
+def test_an_account_releases_its_bytes_once():
+    pool = Pool("limit", 640)
+    closed, kept = pool.account(), pool.account()
+    closed.add("user", 100)
+    kept.add("user", 7)
+    closed.close()
+    closed.add("user", -100)
+    closed.close()
+    assert pool.used_bytes == pool.held_by("user") == 7
