@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.api.authentication_service import authorized
-from logcluster.api.http_endpoint import Refusal, Visitor
 from logcluster.broker.authentication.authenticator import OAUTHBEARER, PLAIN, Authenticator
 from logcluster.broker.authentication.identity import Peer
 from logcluster.broker.requests.access import Access, Operation
@@ -22,6 +21,7 @@ from logcluster.model.errors import (
     UnavailableError,
 )
 from logcluster.rpc.certificates import Certificates
+from logcluster.rpc.http import Refusal, Visitor
 
 LISTENER: Final = "http"
 RETRY_AFTER: Final = ("retry-after", "2")
@@ -29,7 +29,7 @@ _SCHEMES: Final = {PLAIN: 'Basic realm="logcluster", charset="UTF-8"', OAUTHBEAR
 
 
 class HttpGate:
-    """The `http_endpoint.Gate` of one node.
+    """The `rpc.http.Gate` of one node.
 
     Args:
         may_have_users: False if the cluster certainly has no users, even before this node has loaded the metadata.

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from logcluster.api.http_endpoint import Page, json_page
 from logcluster.api.node_health import (
     HealthWatch,
     Observed,
@@ -25,6 +24,7 @@ from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.rpc.grpc_carrier import GrpcServer
+from logcluster.rpc.http import Page, json_page
 from logcluster.runtime.clock import Clock
 from logcluster.storage.log_manager import LogManager
 

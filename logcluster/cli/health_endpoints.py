@@ -1,26 +1,22 @@
-"""A minimal HTTP server for the `/healthz`, `/readyz` and `/metrics` of a long-running command."""
+"""The `/healthz`, `/readyz` and `/metrics` pages of a long-running command."""
 
 from __future__ import annotations
 
-import asyncio
+import socket
 from abc import ABC, abstractmethod
-from contextlib import suppress
+from contextlib import AsyncExitStack
 from http import HTTPStatus
 from typing import Final
 
 from logcluster.model.printable import printable
+from logcluster.rpc.http import Answer, HttpEndpoint, Page
 
-REQUEST_BYTES_MAX: Final = 16 * 1024
-REQUEST_TIMEOUT_S: Final = 5
 TEXT: Final = "text/plain; charset=utf-8"
 METRICS: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-Response = tuple[HTTPStatus, str, bytes]
-"""The status, the content type and the body."""
-
 
 class HealthEndpoints(ABC):
-    """Answers one request per connection."""
+    """Serves the pages from the state that a subclass reports."""
 
     @abstractmethod
     def health_problems(self) -> list[str]:
@@ -31,36 +27,21 @@ class HealthEndpoints(ABC):
         """Why the process is not doing its work."""
 
     @abstractmethod
-    def metrics(self) -> Response:
+    def metrics(self) -> Answer:
         """The metrics in the text format of Prometheus."""
 
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """The callback for `asyncio.start_server`."""
-        ignored = (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, asyncio.CancelledError)
-        with suppress(*ignored):  # asyncio would log the cancellation at exit as an error
-            async with asyncio.timeout(REQUEST_TIMEOUT_S):
-                method, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b" ")
-                status, kind, body = self._respond(method, rest.partition(b" ")[0].partition(b"?")[0])
-                head = (
-                    f"HTTP/1.1 {status.value} {status.phrase}\r\nContent-Type: {kind}\r\n"
-                    f"Content-Length: {len(body)}\r\nAllow: GET, HEAD\r\nConnection: close\r\n\r\n"
-                )
-                writer.write(head.encode() + (b"" if method == b"HEAD" else body))
-                await writer.drain()
-        writer.close()
-
-    def _respond(self, method: bytes, path: bytes) -> Response:
-        if method not in (b"GET", b"HEAD"):
-            return HTTPStatus.METHOD_NOT_ALLOWED, TEXT, b"use GET\n"
-        if path == b"/healthz":
-            return _verdict(self.health_problems())
-        if path == b"/readyz":
-            return _verdict(self.readiness_problems())
-        if path == b"/metrics":
-            return self.metrics()
-        return HTTPStatus.NOT_FOUND, TEXT, b"the paths are /healthz, /readyz and /metrics\n"
+    async def serve(self, stack: AsyncExitStack, listener: socket.socket) -> None:
+        """Serve the pages until the stack is closed."""
+        pages: dict[str, Page] = {
+            "/healthz": lambda: _verdict(self.health_problems()),
+            "/readyz": lambda: _verdict(self.readiness_problems()),
+            "/metrics": self.metrics,
+        }
+        endpoint = HttpEndpoint(pages, keep_alive=False)
+        stack.push_async_callback(endpoint.stop)
+        await endpoint.start_on(listener)
 
 
-def _verdict(problems: list[str]) -> Response:
+def _verdict(problems: list[str]) -> Answer:
     body = "".join(f"{printable(line)}\n" for line in problems or ["ok"]).encode()
     return HTTPStatus.SERVICE_UNAVAILABLE if problems else HTTPStatus.OK, TEXT, body

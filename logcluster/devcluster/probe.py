@@ -9,10 +9,12 @@ import asyncio
 import json
 import socket
 import ssl as ssl_module
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from logcluster.devcluster.layout import NodePlan
+from logcluster.rpc.http import InvalidResponseError, get
 
 PROBE_TIMEOUT_MS: Final = 1_000
 
@@ -60,7 +62,7 @@ async def readiness_at(
     try:
         async with asyncio.timeout(timeout_ms / 1000):
             status, body = await _get(host, port, path, connection, is_tls=is_tls)
-    except (OSError, TimeoutError, ValueError, asyncio.IncompleteReadError):
+    except (OSError, ValueError):
         return Readiness(False)
     try:
         facts = json.loads(body)
@@ -70,16 +72,16 @@ async def readiness_at(
 
 
 async def _get(host: str, port: int, path: str, connection: socket.socket | None, *, is_tls: bool) -> tuple[int, bytes]:
-    try:
-        answer = b"" if is_tls else await _ask(host, port, path, connection=connection)
-    except ConnectionResetError:
-        answer = b""
-    if not answer.startswith(b"HTTP/") and connection is None:
-        answer = await _ask(host, port, path, ssl=_unverified())  # `tls.http` may be on
-    if not answer.startswith(b"HTTP/"):
-        raise ValueError("not an HTTP response")
-    head, _, body = answer.partition(b"\r\n\r\n")
-    return int(head.split(None, 2)[1]), body
+    async def ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> tuple[int, bytes]:
+        with closing(writer):
+            return await get(reader, writer, host=f"{host}:{port}", path=path)
+
+    if connection is not None:
+        return await ask(*await asyncio.open_connection(sock=connection))
+    if not is_tls:
+        with suppress(ConnectionResetError, InvalidResponseError):  # `tls.http` may be on
+            return await ask(*await asyncio.open_connection(host, port))
+    return await ask(*await asyncio.open_connection(host, port, ssl=_unverified()))
 
 
 def _unverified() -> ssl_module.SSLContext:
@@ -88,23 +90,3 @@ def _unverified() -> ssl_module.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl_module.CERT_NONE
     return context
-
-
-async def _ask(
-    host: str,
-    port: int,
-    path: str,
-    *,
-    connection: socket.socket | None = None,
-    ssl: ssl_module.SSLContext | None = None,
-) -> bytes:
-    if connection is None:
-        reader, writer = await asyncio.open_connection(host, port, ssl=ssl)
-    else:
-        reader, writer = await asyncio.open_connection(sock=connection)
-    try:
-        writer.write(f"GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\nConnection: close\r\n\r\n".encode())
-        await writer.drain()
-        return await reader.read(-1)
-    finally:
-        writer.close()

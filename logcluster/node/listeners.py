@@ -7,7 +7,6 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from logcluster.api.authentication_service import judge_grpc_calls
-from logcluster.api.http_endpoint import HttpEndpoint
 from logcluster.api.http_gate import HttpGate
 from logcluster.api.node_health import PUBLIC_SERVICES
 from logcluster.api.node_observer import NodeObserver
@@ -20,6 +19,7 @@ from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.rpc.admission import GrpcAdmission
 from logcluster.rpc.grpc_carrier import GrpcServer, build_grpc_server
+from logcluster.rpc.http import HttpEndpoint
 from logcluster.rpc.interceptors import Boundary
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.server import LaneServer

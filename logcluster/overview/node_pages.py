@@ -1,4 +1,4 @@
-"""A minimal HTTP client that fetches pages from nodes with the caller's credentials.
+"""Fetches pages from nodes with the caller's credentials.
 
 A password or token is sent only over TLS or to a loopback address. If TLS is configured, it is tried first, because the
 HTTP port may or may not use it (`tls.http`).
@@ -10,13 +10,15 @@ import asyncio
 import ipaddress
 import ssl
 from collections.abc import Callable
+from contextlib import closing
+from http import HTTPStatus
 from typing import Final
 
-PAGE_BYTES_MAX: Final = 64 * 1024 * 1024
+from logcluster.rpc.http import get
+
 HANDSHAKE_TIMEOUT_S: Final = 5
 """A port without TLS may wait for the rest of what it takes for a request."""
-_HTTP_OK: Final = "200"
-_HTTP_DENIED: Final = (["401"], ["403"])
+_DENIED: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 
 class PageDenied(OSError):
@@ -38,7 +40,7 @@ class NodePages:
         self._context = context
 
     async def fetch(self, host: str, port: int, path: str) -> str:
-        """GET a page with HTTP/1.0, so that the response lasts until the connection closes.
+        """Return the text of a page.
 
         Raises:
             OSError: The connection failed, or the status is not 200. For 401 and 403, it is a `PageDenied`.
@@ -46,44 +48,32 @@ class NodePages:
         if not port:
             raise OSError("the broker has no HTTP port")
         reader, writer = await self._connect(host, port)
-        try:
-            head = [f"GET {path} HTTP/1.0", f"Host: {host}", "Connection: close"]
-            if (authorization := self._authorization()) and is_private(writer):
-                head.append(f"Authorization: {authorization}")
-            writer.write("\r\n".join([*head, "", ""]).encode())
-            await writer.drain()
-            parts, size = [], 0
-            while part := await reader.read(1 << 16):
-                parts.append(part)
-                size += len(part)
-                if size > PAGE_BYTES_MAX:
-                    raise OSError("the response is too large")
-        finally:
-            writer.close()
-        answer, _, body = b"".join(parts).partition(b"\r\n\r\n")
-        status_line = answer.partition(b"\r\n")[0].decode(errors="replace")
-        if (status := status_line.split(" ")[1:2]) != [_HTTP_OK]:
-            raise (PageDenied if status in _HTTP_DENIED else OSError)(f"the response was {status_line!r}")
+        with closing(writer):
+            authorization = self._authorization() if is_private(writer) else ""
+            status, body = await get(reader, writer, host=host, path=path, authorization=authorization)
+        if status != HTTPStatus.OK:
+            raise (PageDenied if status in _DENIED else OSError)(f"the response was HTTP {status}")
         return body.decode(errors="replace")
 
     async def _connect(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         if self._context is not None:
             try:
                 return await asyncio.open_connection(
-                    host, port, limit=PAGE_BYTES_MAX, ssl=self._context(), ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
+                    host, port, ssl=self._context(), ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
                 )
             except ssl.SSLCertVerificationError:
                 raise
             except (ssl.SSLError, ConnectionError):
                 pass  # probably plain text, like most HTTP ports
-        return await asyncio.open_connection(host, port, limit=PAGE_BYTES_MAX)
+        return await asyncio.open_connection(host, port)
 
 
 def is_private(writer: asyncio.StreamWriter) -> bool:
     """Return whether the connection is encrypted or stays on this machine."""
     if writer.get_extra_info("ssl_object") is not None:
         return True
-    return is_local(writer.get_extra_info("peername")[0])
+    peer = writer.get_extra_info("peername")  # None if the connection was reset at once
+    return peer is not None and is_local(peer[0])
 
 
 def is_local(address: str) -> bool:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import AsyncExitStack
 from http import HTTPStatus
 
 from logcluster.apps.standby import Status
 from logcluster.cli.backup import warn
-from logcluster.cli.health_endpoints import METRICS, REQUEST_BYTES_MAX, HealthEndpoints, Response
+from logcluster.cli.health_endpoints import METRICS, HealthEndpoints
 from logcluster.cli.output import note
+from logcluster.rpc.http import Answer
 from logcluster.runtime.clock import SystemClock
 
 
@@ -24,7 +24,7 @@ class FollowerWatch(HealthEndpoints):
         from logcluster.cli.web_server import listen
 
         listener = stack.enter_context(listen(host, port, hint="choose another with --http-host or --http-port"))
-        stack.callback((await asyncio.start_server(self.serve, sock=listener, limit=REQUEST_BYTES_MAX)).close)
+        await self.serve(stack, listener)
         note("health and metrics are on {}, port {}".format(*listener.getsockname()))
 
     def on_status(self, status: Status) -> None:
@@ -44,7 +44,7 @@ class FollowerWatch(HealthEndpoints):
             return [status.problem.message]
         return ["the first copy is not complete"] if status.cut_time_ms is None else []
 
-    def metrics(self) -> Response:
+    def metrics(self) -> Answer:
         status = self._status
         gauges = [
             ("advancing", "1 if nothing holds the follower up.", float(status.problem is None)),

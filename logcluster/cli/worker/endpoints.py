@@ -6,8 +6,9 @@ from http import HTTPStatus
 from importlib.util import find_spec
 
 from logcluster.apps.worker.status import health_problems, readiness_problems
-from logcluster.cli.health_endpoints import METRICS, TEXT, HealthEndpoints, Response
+from logcluster.cli.health_endpoints import METRICS, TEXT, HealthEndpoints
 from logcluster.cli.worker.supervisor import Supervisor
+from logcluster.rpc.http import Answer
 
 
 class Endpoints(HealthEndpoints):
@@ -24,7 +25,7 @@ class Endpoints(HealthEndpoints):
         supervisor = self._supervisor
         return readiness_problems(supervisor.views, is_stopping=supervisor.is_stopping) + supervisor.crashing_records
 
-    def metrics(self) -> Response:
+    def metrics(self) -> Answer:
         if find_spec("prometheus_client") is None:
             return HTTPStatus.NOT_IMPLEMENTED, TEXT, b"metrics require: pip install 'logcluster[worker]'\n"
         from logcluster.cli.worker.metrics import exposition

@@ -12,7 +12,6 @@ from importlib.util import cache_from_source
 from typing import Final
 
 from logcluster.cli.failures import ExitCode
-from logcluster.cli.health_endpoints import REQUEST_BYTES_MAX
 from logcluster.cli.terminal import echo_error
 from logcluster.cli.worker.channel import Failure
 from logcluster.cli.worker.endpoints import Endpoints
@@ -42,8 +41,7 @@ class RunningWorker:
                 asyncio.get_running_loop().add_signal_handler(number, handler)
         async with AsyncExitStack() as stack:
             if listener is not None:
-                serve = Endpoints(self._supervisor, group=group).serve
-                stack.callback((await asyncio.start_server(serve, sock=listener, limit=REQUEST_BYTES_MAX)).close)
+                await Endpoints(self._supervisor, group=group).serve(stack, listener)
             return await (self._run_reloading() if reloads else self._supervisor.run())
 
     def _on_signal(self) -> None:

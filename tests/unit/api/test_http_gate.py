@@ -13,7 +13,6 @@ import pytest
 import trustme
 from support.authentication.authentication_world import SECRET, World, user
 
-from logcluster.api.http_endpoint import HttpEndpoint, Visitor, json_page
 from logcluster.api.http_gate import HttpGate
 from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.requests.access import Access
@@ -24,6 +23,7 @@ from logcluster.devcluster.probe import readiness_at
 from logcluster.model import errors
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
 from logcluster.rpc.certificates import Certificates
+from logcluster.rpc.http import HttpEndpoint, Visitor, json_page
 from logcluster.rpc.mixed_network import MixedNetwork, PlainCallers
 from logcluster.rpc.node_tls import NodeTls
 from logcluster.runtime.clock import SystemClock

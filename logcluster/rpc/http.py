@@ -1,7 +1,7 @@
-"""The HTTP listener of a node, for `/livez`, `/readyz` and `/metrics`, in plaintext or over TLS.
+"""A small HTTP server for probes and metrics, and the matching GET request. Both use h11.
 
-h11 parses the requests. Each connection handles one request at a time, and only GET and HEAD are supported.
-Requests are limited in size and duration, so invalid traffic cannot harm the node. Responses are computed on
+The server handles one request at a time on each connection, and supports only GET and HEAD.
+Requests are limited in size and duration, so invalid traffic cannot harm the process. Responses are computed on
 demand and never cached.
 """
 
@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 import ssl as ssl_module
 from collections.abc import Awaitable, Callable, Collection
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
 import h11
@@ -20,6 +22,7 @@ from logcluster.runtime.scope import TaskScope
 
 REQUEST_SIZE_BYTES_MAX: Final = 16 * 1024
 REQUEST_TIMEOUT_MS: Final = 10_000
+RESPONSE_SIZE_BYTES_MAX: Final = 64 * 1024 * 1024
 CONNECTIONS_MAX: Final = 256
 """The next one takes the place of the one that has been silent for longest, so that probes are always answered."""
 
@@ -58,13 +61,14 @@ def json_page(status: int, value: object) -> tuple[int, str, bytes]:
 
 
 class HttpEndpoint:
-    """Serves fixed paths from callables. Use `start` and `stop`.
+    """Serves fixed paths from callables. Use `start` or `start_on`, and `stop`.
 
     Args:
         gate: authorizes requests; None allows all of them.
         open_paths: paths that need no authorization.
         ssl: the server context, or None for plaintext.
         network: replaces plain TCP, for example to accept both plaintext and TLS.
+        keep_alive: if False, the connection is closed after each response.
     """
 
     def __init__(
@@ -75,14 +79,16 @@ class HttpEndpoint:
         open_paths: Collection[str] = (),
         ssl: ssl_module.SSLContext | None = None,
         network: LaneNetwork | None = None,
+        keep_alive: bool = True,
     ) -> None:
         self._pages = pages
         self._gate = gate
         self._open_paths = open_paths
         self._ssl = ssl
         self._network = network or TcpNetwork()
-        self._listener: Listener | None = None
-        self._scope = TaskScope("http", on_fault=lambda _name, _error: None)
+        self._headers: Headers = () if keep_alive else (("connection", "close"),)
+        self._listener: Listener | asyncio.Server | None = None
+        self._scope = TaskScope("http")
         self._connections: dict[asyncio.StreamWriter, None] = {}
         """In the order of their last requests."""
 
@@ -99,6 +105,12 @@ class HttpEndpoint:
 
         self._listener = await self._network.listen(protocol, host, port, ssl_context=self._ssl)
         return self._listener.port
+
+    async def start_on(self, bound: socket.socket) -> None:
+        """Listen on a socket that is already bound."""
+        self._listener = await asyncio.start_server(
+            self._accept, sock=bound, limit=REQUEST_SIZE_BYTES_MAX, ssl=self._ssl
+        )
 
     async def stop(self) -> None:
         """Close the port and every connection."""
@@ -148,7 +160,7 @@ class HttpEndpoint:
         refusal = await self._refusal(request, writer)
         answer = self._page(request) if refusal is None else refusal.answer
         status, content_type, body = answer if isinstance(answer, tuple) else await answer
-        headers = () if refusal is None else refusal.headers
+        headers = self._headers + (() if refusal is None else refusal.headers)
         is_head = request.method == b"HEAD"
         writer.write(_response(connection, status, content_type, body, head=is_head, headers=headers))
         await writer.drain()
@@ -208,8 +220,46 @@ def _response(
     if connection.our_state not in (h11.IDLE, h11.SEND_RESPONSE):
         return b""
     own = [("content-type", content_type), ("content-length", str(len(body))), ("cache-control", "no-store")]
-    parts = [connection.send(h11.Response(status_code=status, headers=[*own, *headers])) or b""]
+    if status == HTTPStatus.METHOD_NOT_ALLOWED:
+        own.append(("allow", "GET, HEAD"))
+    response = h11.Response(status_code=status, reason=HTTPStatus(status).phrase, headers=[*own, *headers])
+    parts = [connection.send(response) or b""]
     if not head:
         parts.append(connection.send(h11.Data(data=body)) or b"")
     parts.append(connection.send(h11.EndOfMessage()) or b"")
     return b"".join(parts)
+
+
+class InvalidResponseError(OSError):
+    """The peer sent no complete HTTP response. Its port may use TLS or another protocol."""
+
+
+async def get(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, host: str, path: str, authorization: str = ""
+) -> tuple[int, bytes]:
+    """Send a GET request, and return the status and the body. The caller limits the time and closes the connection.
+
+    Raises:
+        OSError: The connection failed, the request or the response is invalid, or the response is too large.
+    """
+    connection = h11.Connection(h11.CLIENT)
+    headers = [(b"Host", host.encode()), (b"Connection", b"close")]
+    if authorization:
+        headers.append((b"Authorization", authorization.encode()))
+    status, body = 0, bytearray()
+    try:
+        writer.write(connection.send(h11.Request(method="GET", target=path, headers=headers)))
+        while not isinstance(event := connection.next_event(), h11.EndOfMessage):
+            if event is h11.NEED_DATA:
+                connection.receive_data(await reader.read(1 << 16))
+            elif isinstance(event, h11.Response):
+                status = event.status_code
+            elif isinstance(event, h11.Data):
+                body += event.data
+                if len(body) > RESPONSE_SIZE_BYTES_MAX:
+                    raise OSError("the response is too large")
+    except h11.LocalProtocolError:  # its text would reveal the credentials
+        raise OSError("the address or the credentials contain characters that HTTP does not allow") from None
+    except h11.RemoteProtocolError as error:
+        raise InvalidResponseError("the response was incomplete or not HTTP") from error
+    return status, bytes(body)

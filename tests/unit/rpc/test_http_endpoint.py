@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import traceback
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, closing
 
 import pytest
 
-from logcluster.api.http_endpoint import CONNECTIONS_MAX, REQUEST_SIZE_BYTES_MAX, HttpEndpoint, json_page
+from logcluster.cli.standby.watch import FollowerWatch
+from logcluster.rpc import http
+from logcluster.rpc.http import CONNECTIONS_MAX, REQUEST_SIZE_BYTES_MAX, HttpEndpoint, json_page
 
 
 @pytest.fixture
@@ -85,3 +90,59 @@ async def test_a_probe_is_answered_when_others_hold_every_place(port: int) -> No
     assert (await asyncio.wait_for(held[1][0].readuntil(b"}\n"), 5)).startswith(b"HTTP/1.1 200")
     for _, writer in held:
         writer.close()
+
+
+@pytest.mark.parametrize(
+    ("request_line", "status", "header", "ending"),
+    [
+        (b"GET /healthz", b"200 OK", b"content-type: text/plain; charset=utf-8", b"\r\n\r\nok\n"),
+        (b"GET /readyz?x", b"503 Service Unavailable", b"connection: close", b"the first copy is not complete\n"),
+        (b"HEAD /healthz", b"200 OK", b"content-length: 3", b"\r\n\r\n"),
+        (b"GET /metrics", b"200 OK", b"content-type: text/plain; version=0.0.4; charset=utf-8", b"_records 0.0\n"),
+        (b"POST /healthz", b"405 Method Not Allowed", b"allow: get, head", b"HEAD\n"),
+    ],
+)
+async def test_the_pages_of_a_command(request_line: bytes, status: bytes, header: bytes, ending: bytes) -> None:
+    listener = socket.create_server(("127.0.0.1", 0))
+    async with AsyncExitStack() as stack:
+        await FollowerWatch().serve(stack, listener)
+        answer = await exchange(listener.getsockname()[1], request_line + b" HTTP/1.1\r\nHost: x\r\n\r\n")
+    assert answer.startswith(b"HTTP/1.1 %s\r\n" % status)
+    assert header in answer.lower().split(b"\r\n")
+    assert answer.endswith(ending)
+    assert listener.fileno() == -1
+
+
+async def get_from(response: bytes, authorization: str = "") -> tuple[int, bytes]:
+    client, server = socket.socketpair()
+    reader, writer = await asyncio.open_connection(sock=client)
+    with server, closing(writer):
+        server.sendall(response)
+        server.shutdown(socket.SHUT_WR)
+        return await http.get(reader, writer, host="x", path="/", authorization=authorization)
+
+
+@pytest.mark.parametrize(
+    "rest", [b"\r\nab", b"Content-Length: 2\r\n\r\nab", b"Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n"]
+)
+async def test_get_reads_a_body_up_to_its_limit(rest: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    response = b"HTTP/1.1 503 \r\n" + rest  # older nodes send no reason phrase
+    assert await get_from(response) == (503, b"ab")
+    monkeypatch.setattr(http, "RESPONSE_SIZE_BYTES_MAX", 1)
+    with pytest.raises(OSError, match="too large"):
+        await get_from(response)
+
+
+@pytest.mark.parametrize(
+    "response",
+    [b"", b"\x15\x03\x03", b"HTTP/", b"HTTP/1.1 101 \r\n\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nlag 1"],
+)
+async def test_get_rejects_an_incomplete_or_foreign_response(response: bytes) -> None:
+    with pytest.raises(http.InvalidResponseError):
+        await get_from(response)
+
+
+async def test_get_rejects_invalid_credentials_without_showing_them() -> None:
+    with pytest.raises(OSError, match="does not allow") as raised:
+        await get_from(b"", authorization="Bearer secret\nsecond line")
+    assert "secret" not in "".join(traceback.format_exception(raised.value, limit=0))
