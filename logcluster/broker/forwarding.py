@@ -6,7 +6,7 @@ Each batch carries a producer ID, epoch and sequence number, so a retry does not
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -15,6 +15,7 @@ import grpc
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.broker.requests.append_batcher import Produced
+from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -68,7 +69,7 @@ class Forwarder:
 
         return await self._peers.call(
             partial(self._address, item),
-            local=partial(_append_locally, self._produce, item),
+            local=partial(_append_and_wait, self._produce, item),
             remote=partial(_append_remotely, item),
             policy=RETRY_POLICY,
             timeout_ms=timeout_ms,
@@ -89,10 +90,9 @@ class Forwarder:
 
 def find_leader(image: MetadataImage, topic: str, topic_id: TopicId, partition: int) -> BrokerRegistration:
     """Return the broker that leads a partition. Raises `UnknownTopicId` or `LeaderNotAvailable`."""
-    registration = image.partition(topic_id, partition)
-    if registration is None:
+    if image.partition(topic_id, partition) is None:
         raise UnknownTopicId(f"topic {topic!r} was deleted or is not yet known to this broker", topic_id=topic_id.hex())
-    broker = None if registration.leader_id is None else image.brokers.get(registration.leader_id)
+    broker = image.leader_broker(topic_id, partition)
     if broker is None:
         raise LeaderNotAvailable(topic=topic, partition=partition)
     return broker
@@ -108,25 +108,43 @@ async def _append_remotely(item: pb.PartitionProduce, channel: grpc.aio.Channel,
     return ack.base_offset
 
 
-async def _append_locally(produce: ProduceHandler, item: pb.PartitionProduce, timeout_ms: int) -> int:
-    settled: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    offsets: list[int] = []
-    errors: list[LogClusterError] = []
+async def _append_and_wait(produce: ProduceHandler, item: pb.PartitionProduce, timeout_ms: int) -> int:
+    offset: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
-    def report(_part: None, produced: Produced | None, error: LogClusterError | None) -> None:
+    def end(errors: Sequence[LogClusterError | None], offsets: Sequence[int]) -> None:
+        if offset.done():  # the caller was cancelled
+            return
+        if errors[0] is None:
+            offset.set_result(offsets[0])
+        else:
+            offset.set_exception(errors[0])
+
+    append_locally(produce, [(item, item.batch, item.leader_epoch)], end, timeout_ms=timeout_ms)
+    return await offset
+
+
+def append_locally(
+    produce: ProduceHandler,
+    batches: Sequence[tuple[NamesPartition, bytes, int | None]],
+    on_end: Callable[[Sequence[LogClusterError | None], Sequence[int]], None],
+    *,
+    timeout_ms: int,
+) -> None:
+    """Append batches to partitions that this broker leads, with its own rights and `acks=all`.
+
+    Args:
+        batches: the partition, data and expected leader epoch of each batch.
+        on_end: receives the error and the base offset of each batch, possibly before this function returns.
+    """
+    errors: list[LogClusterError | None] = [None] * len(batches)
+    offsets = [-1] * len(batches)
+
+    def report(index: int, produced: Produced | None, error: LogClusterError | None) -> None:
+        errors[index] = error
         if produced is not None:
-            offsets.append(produced.base_offset)
-        if error is not None:
-            errors.append(error)
+            offsets[index] = produced.base_offset
 
-    def end() -> None:
-        if not settled.done():  # the caller was cancelled
-            settled.set_result(None)
-
-    call = produce.open(THIS_NODE, report, end, acks_all=True, timeout_ms=timeout_ms)
-    call.append(item, item.batch, None, leader_epoch=item.leader_epoch)
+    call = produce.open(THIS_NODE, report, partial(on_end, errors, offsets), acks_all=True, timeout_ms=timeout_ms)
+    for index, (partition, data, leader_epoch) in enumerate(batches):
+        call.append(partition, data, index, leader_epoch=leader_epoch)
     call.end()
-    await settled
-    if errors:
-        raise errors[0]
-    return offsets[0]

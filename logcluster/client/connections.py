@@ -20,6 +20,7 @@ from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy, retry
 from logcluster.client.sending import produce_requests
 from logcluster.client.unreachable import unreachable
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import (
     BrokerNotAvailable,
     LogClusterError,
@@ -388,14 +389,12 @@ class Connections:
         after_round: Callable[[LogClusterError], Awaitable[None]] | None = None,
     ) -> Response:
         """As `ask_any`; `after_round` may raise what says more than the failure of a round."""
-        attempt_ms = attempt_ms_first
+        timeouts = Backoff(attempt_ms_first, max(_ATTEMPT_MS_MAX, attempt_ms_first))
 
         async def ask(left_ms: int) -> Response:
-            nonlocal attempt_ms
-            this_attempt_ms, attempt_ms = attempt_ms, min(attempt_ms * 2, max(_ATTEMPT_MS_MAX, attempt_ms_first))
             try:
                 return await self._ask_round(
-                    method, request, timeout_ms=left_ms, attempt_ms=this_attempt_ms, on_failure=on_failure
+                    method, request, timeout_ms=left_ms, attempt_ms=timeouts.next_ms(), on_failure=on_failure
                 )
             except LogClusterError as error:
                 if after_round is not None:

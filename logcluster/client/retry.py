@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Final, Self, TypeVar
 
 from logcluster.client.throttling import retry_after_ms
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import LogClusterError, RequestTimedOut, StorageQuotaExceeded
 from logcluster.runtime.clock import Clock
 
@@ -29,7 +30,7 @@ class RetryPolicy:
 
     def delay_ms(self, attempt: int, generator: random.Random) -> int:
         """Time to wait after failed attempt number `attempt`, counted from 1; jittered between half and full."""
-        full = min(self.backoff_ms_max, self.backoff_ms << min(max(attempt, 1) - 1, 16))
+        full = doubled_ms(self.backoff_ms, self.backoff_ms_max, times=max(attempt, 1) - 1)
         return max(1, full // 2 + generator.randrange(full - full // 2 + 1))
 
 

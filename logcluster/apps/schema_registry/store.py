@@ -21,6 +21,7 @@ from logcluster.apps.schema_registry.errors import Code, RegistryError, StoreUnu
 from logcluster.apps.schema_registry.records import Origin, encode
 from logcluster.apps.schema_registry.replay import unusable
 from logcluster.apps.schema_registry.topic_log import TopicLog
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import (
     LogClusterError,
     OffsetNotAvailable,
@@ -184,7 +185,7 @@ class Store:
     async def _retry(
         self, attempt: Callable[[], Awaitable[Result]], timeout_ms: int, *, is_write: bool = False
     ) -> Result:
-        reason, backoff_ms = "the cluster did not answer", 20
+        reason, backoff = "the cluster did not answer", Backoff(20, BACKOFF_MS_MAX)
         with suppress(TimeoutError):
             # A writer keeps the lock while it backs off, or the next one would fence the other instance at once.
             async with asyncio.timeout(timeout_ms / 1000), self._write_lock if is_write else nullcontext():
@@ -194,8 +195,7 @@ class Store:
                     except LogClusterError as error:
                         await self._raise_if_lasting(error)
                         reason = error.message
-                    await self._clock.sleep_ms(self._generator.randint(1, backoff_ms))
-                    backoff_ms = min(BACKOFF_MS_MAX, backoff_ms * 2)
+                    await self._clock.sleep_ms(self._generator.randint(1, backoff.next_ms()))
         if is_write:
             raise RegistryError(Code.TIMED_OUT, f"The change timed out, and may or may not be stored: {reason}.")
         raise RegistryError(Code.STORE_FAILED, f"The registry cannot read the topic {TOPIC}: {reason}.")

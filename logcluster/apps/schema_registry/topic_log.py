@@ -12,6 +12,7 @@ from logcluster.apps.schema_registry.account import TOPIC
 from logcluster.apps.schema_registry.errors import StoreUnusable
 from logcluster.apps.schema_registry.replay import Replay, check_continues, loss_advice, reassigned_ids, unusable
 from logcluster.apps.schema_registry.state import State
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, UnknownTopicId, UnknownTopicOrPartition
 
 if TYPE_CHECKING:
@@ -73,13 +74,12 @@ class TopicLog:
 
     async def read_to(self, offset: int) -> State:
         """Wait until every transaction that starts before the offset has ended, and has been read."""
-        pause_ms = 1
+        backoff = Backoff(1, POLL_MS_MAX)
         while True:
             state = await self.catch_up()
             if self._replay is not None and self._replay is self._published and self._replay.position >= offset:
                 return state
-            await self._clock.sleep_ms(pause_ms)
-            pause_ms = min(POLL_MS_MAX, pause_ms * 2)
+            await self._clock.sleep_ms(backoff.next_ms())
 
     def is_committed(self, offset: int) -> bool:
         """Whether a committed batch that was read recently starts at the offset."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
+
+from logcluster.model.backoff import Backoff
 
 PAUSE_MS_MIN: Final = 250
 PAUSE_MS_MAX: Final = 30_000
@@ -16,26 +18,23 @@ FAILED_STARTS_MAX: Final = 5
 class Restarts:
     """The backoff of one process and its successors."""
 
-    pause_ms: int = PAUSE_MS_MIN
+    backoff: Backoff = field(default_factory=lambda: Backoff(PAUSE_MS_MIN, PAUSE_MS_MAX))
     failed_start_count: int = 0
 
     def after_retirement(self) -> int:
         """The pause after a process that exited as planned."""
-        self.pause_ms, self.failed_start_count = PAUSE_MS_MIN, 0
+        self.backoff.reset()
+        self.failed_start_count = 0
         return 0
 
     def after_crash(self, *, ran_ms: int) -> int:
         """The pause after a process that had started. One job may be the cause, so this never gives up."""
         self.failed_start_count = 0
         if ran_ms >= STABLE_MS:
-            self.pause_ms = PAUSE_MS_MIN
-        return self._next_pause_ms()
+            self.backoff.reset()
+        return self.backoff.next_ms()
 
     def after_failed_start(self, *, is_cluster_unavailable: bool) -> int | None:
         """The pause after a process that could not start; None to give up. An outage is waited out."""
         self.failed_start_count += not is_cluster_unavailable
-        return None if self.failed_start_count >= FAILED_STARTS_MAX else self._next_pause_ms()
-
-    def _next_pause_ms(self) -> int:
-        pause_ms, self.pause_ms = self.pause_ms, min(2 * self.pause_ms, PAUSE_MS_MAX)
-        return pause_ms
+        return None if self.failed_start_count >= FAILED_STARTS_MAX else self.backoff.next_ms()

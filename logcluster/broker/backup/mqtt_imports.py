@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from logcluster.broker.coordinators.internal_topic import InternalTopic
-from logcluster.broker.mqtt.environment import leader_of
 from logcluster.broker.mqtt.host import MqttHost
 from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL
 from logcluster.core.mqtt import records
@@ -67,5 +66,5 @@ class MqttImports:
 
     def leader_id(self, topic: str, partition: int) -> int | None:
         image = self._environment.metadata.image
-        leader = leader_of(image, image.topic_ids.get(topic, b""), partition)
+        leader = image.leader_broker(topic, partition)
         return None if leader is None else leader.broker_id

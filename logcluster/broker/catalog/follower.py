@@ -11,6 +11,7 @@ from logcluster.broker.catalog.replica import CatalogReplica
 from logcluster.core.catalog.leases import FENCED_LEASE_MS, LEASE_MS
 from logcluster.core.catalog.records import NO_POSITION, Position, Record
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.runtime.scope import TaskScope
@@ -116,7 +117,7 @@ class CatalogFollower:
         await self._scope.close()
 
     async def _run(self) -> None:
-        backoff_ms, has_lease = BACKOFF_MS_MIN, False
+        backoff, has_lease = Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX), False
         while True:
             sent_ms = self._clock.monotonic_ms()
             wait_ms = POLL_WAIT_MS if has_lease and self.is_current else 0
@@ -129,10 +130,9 @@ class CatalogFollower:
             response = polling.result()
             if isinstance(response, LogClusterError):
                 self._problem = response.message
-                await self._woken.wait(backoff_ms)
-                backoff_ms = min(2 * backoff_ms, BACKOFF_MS_MAX)
+                await self._woken.wait(backoff.next_ms())
                 continue
-            backoff_ms = BACKOFF_MS_MIN
+            backoff.reset()
             await self._apply(response)
             if has_lease := response.grants_lease:
                 self._renew(sent_ms)

@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeVar
 
 import grpc
 
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import (
     BrokerNotAvailable,
     Disconnected,
@@ -212,7 +213,7 @@ class ControllerClient:
         Cancellation: the request may have been applied.
         """
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        backoff_ms = BACKOFF_MS_MIN
+        backoff = Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
         last_error: LogClusterError | None = None
         unknown: LogClusterError | None = None
         was_redirected = False
@@ -236,9 +237,8 @@ class ControllerClient:
                 )
                 if was_redirected:
                     continue
-            pause_ms = min(backoff_ms, max(1, deadline_ms - self._clock.monotonic_ms()))
+            pause_ms = min(backoff.next_ms(), max(1, deadline_ms - self._clock.monotonic_ms()))
             await self._clock.sleep_ms(pause_ms // 2 + self._random.randrange(pause_ms // 2 + 1))
-            backoff_ms = min(2 * backoff_ms, BACKOFF_MS_MAX)
         raise unknown or last_error or NotController("there is no active controller")
 
     async def alter_partitions(

@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 
 from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.metadata.pauses import late_request
-from logcluster.broker.mqtt.environment import leader_of
 from logcluster.broker.mqtt.host import MqttHost
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.core.mqtt import records
@@ -51,7 +50,7 @@ class MqttAdministration:
         """Return the leader of each session shard, or of the one for a name."""
         image, count = self._environment.metadata.image, self._environment.shard_count(MQTT_SESSIONS_TOPIC)
         indexes = range(count) if name is None or not count else [partition_of(name, count)]
-        leaders = {index: leader_of(image, image.topic_ids[MQTT_SESSIONS_TOPIC], index) for index in indexes}
+        leaders = {index: image.leader_broker(MQTT_SESSIONS_TOPIC, index) for index in indexes}
         return {index: None if leader is None else leader.broker_id for index, leader in leaders.items()}
 
     async def sessions(

@@ -12,10 +12,8 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.config.sections import MqttSection
-from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.errors import CoordinatorNotAvailable
-from logcluster.model.ids import TopicId
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler
@@ -50,8 +48,7 @@ class MqttEnvironment:
         Raises:
             CoordinatorNotAvailable: it has none.
         """
-        image = self.metadata.image
-        leader = leader_of(image, image.topic_ids.get(topic, b""), shard)
+        leader = self.metadata.image.leader_broker(topic, shard)
         if leader is None:
             raise CoordinatorNotAvailable(f"partition {topic}-{shard} has no leader")
         return leader
@@ -60,8 +57,3 @@ class MqttEnvironment:
         """Return the partition count of a topic, or 0 if it does not exist."""
         found = self.metadata.image.topic_by_name(topic)
         return 0 if found is None else len(found.partitions)
-
-
-def leader_of(image: MetadataImage, topic_id: bytes, partition: int) -> BrokerRegistration | None:
-    registration = image.partition(TopicId(topic_id), partition)
-    return None if registration is None or registration.leader_id is None else image.brokers.get(registration.leader_id)

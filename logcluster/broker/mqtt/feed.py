@@ -12,13 +12,14 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from logcluster.broker.mqtt.environment import RETRY_PAUSE_MS, MqttEnvironment, leader_of
+from logcluster.broker.mqtt.environment import RETRY_PAUSE_MS, MqttEnvironment
 from logcluster.broker.mqtt.log_reads import LogReads, positions_of
 from logcluster.broker.mqtt.log_topics import LogTopics
 from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.cursors import Block, PartitionKey
 from logcluster.core.mqtt.topics import TopicMap
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import CorruptMessage, InvalidRecord, LogClusterError, MessageTooLarge
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, MIB
@@ -124,7 +125,7 @@ class Feed:
     def _plan(self) -> None:
         """Restart the requests that do not cover what is wanted now."""
         image = self._environment.metadata.image
-        leaders = {key: leader_of(image, *key) for follower in self._followers for key in follower.offsets}
+        leaders = {key: image.leader_broker(*key) for follower in self._followers for key in follower.offsets}
         self._leaders = {key: leader.broker_id for key, leader in leaders.items() if leader is not None}
         for broker_id in dict.fromkeys((*self._tasks, *self._leaders.values())):
             wanted, asked = self._wanted(broker_id), self._asked.get(broker_id, {})
@@ -147,7 +148,7 @@ class Feed:
         return wanted
 
     async def _read_from(self, broker_id: int) -> None:
-        clock, pause_ms, turn = self._environment.clock, 0, 0
+        clock, backoff, turn = self._environment.clock, Backoff(BACKOFF_MS_MIN, RETRY_PAUSE_MS), 0
         while wanted := self._wanted(broker_id):
             self._asked[broker_id] = wanted
             positions, turn = positions_of(wanted), (turn + 1) % len(wanted)
@@ -167,8 +168,9 @@ class Feed:
                 for follower in self._followers:
                     follower.offer(block)
             has_failed = not readable and clock.monotonic_ms() < due_ms - RETRY_PAUSE_MS
-            pause_ms = min(max(2 * pause_ms, BACKOFF_MS_MIN), RETRY_PAUSE_MS) if has_failed else 0
-            await clock.sleep_ms(pause_ms)
+            if not has_failed:
+                backoff.reset()
+            await clock.sleep_ms(backoff.next_ms() if has_failed else 0)
         del self._tasks[broker_id], self._asked[broker_id]
 
     async def _newest_map(self) -> TopicMap:

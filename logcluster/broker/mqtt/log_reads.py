@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import partial
 from typing import Any, Final
 
-from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironment, leader_of
+from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironment
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -73,7 +72,7 @@ class LogReads:
 
     async def _find_ends(self, keys: list[PartitionKey], ends: dict[PartitionKey, int], *, includes_open: bool) -> None:
         """Ask the leader of the first partition for all that it leads."""
-        leader_for = partial(leader_of, self._environment.metadata.image)
+        leader_for = self._environment.metadata.image.leader_broker
         leader = leader_for(*keys[0])
         if leader is None:
             raise LeaderNotAvailable("a partition that stores MQTT messages has no leader")

@@ -192,10 +192,9 @@ class AllQueues:
     def _leader(self, key: TopicPartition) -> Endpoint:
         image = self._image()
         topic = image.topic_by_name(key.topic)
-        partition = None if topic is None else topic.partitions.get(key.partition)
-        if partition is None:
+        if topic is None or key.partition not in topic.partitions:
             raise UnknownTopicOrPartition(f"topic {key.topic!r} has no partition {key.partition}", topic=key.topic)
-        leader = None if partition.leader_id is None else image.brokers.get(partition.leader_id)
+        leader = image.leader_broker(key.topic, key.partition)
         if leader is None:
             raise LeaderNotAvailable(topic=key.topic, partition=key.partition)
         return Endpoint(leader.host, leader.lane_port)

@@ -17,6 +17,7 @@ from logcluster.broker.queues.sessions import Connection, GroupSessions, OpenSes
 from logcluster.broker.queues.stalls import StallWatch
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.deliveries import Acquired
+from logcluster.model.backoff import Backoff
 from logcluster.model.caller import Caller
 from logcluster.model.errors import NonEmptyGroup, QueueSessionNotFound
 from logcluster.model.ids import TopicIdPartition
@@ -110,7 +111,7 @@ class GroupQueues:
         self._refresh_timer: asyncio.TimerHandle | None = None
         self._refresh_due_s = 0.0
         """By the loop's clock. uvloop's timers of no delay cannot say it."""
-        self._leading_pause_ms = LEADING_PAUSE_MS
+        self._leading_backoff = Backoff(LEADING_PAUSE_MS, LEADING_PAUSE_MS_MAX)
         self._last_used_ms = 0
         self._stalls = StallWatch()
         self._check_timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_MS / 1000, self._check)
@@ -192,10 +193,9 @@ class GroupQueues:
         is_new = False
         led, has_more = self._led(topics)
         if not has_more:
-            self._leading_pause_ms = LEADING_PAUSE_MS
+            self._leading_backoff.reset()
         elif self._refresh_timer is None:
-            self._refresh_soon(self._leading_pause_ms)
-            self._leading_pause_ms = min(2 * self._leading_pause_ms, LEADING_PAUSE_MS_MAX)
+            self._refresh_soon(self._leading_backoff.next_ms())
         for leadership in led:
             if leadership.replica.topic_id_partition not in self.queues:
                 self.open(leadership)

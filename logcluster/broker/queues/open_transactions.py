@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from logcluster.broker.queues.stalls import OPEN_TRANSACTION_HINT
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import PreconditionFailed
 from logcluster.runtime.clock import Clock
 
@@ -30,13 +31,12 @@ async def await_transactions(
     """
     deadline_ms = clock.monotonic_ms() + min(timeout_ms, WAIT_MS_MAX)
     stable_offset, end_offset = await offsets()
-    pause_ms = POLL_MS
+    backoff = Backoff(POLL_MS, POLL_MS_MAX)
     while stable_offset < end_offset:
         if clock.monotonic_ms() >= deadline_ms:
             raise PreconditionFailed(
                 f"{refusal}, because an open transaction has written to the queue",
                 hint=f"try again when it has ended; {OPEN_TRANSACTION_HINT}",
             )
-        await clock.sleep_ms(min(pause_ms, max(1, deadline_ms - clock.monotonic_ms())))
-        pause_ms = min(2 * pause_ms, POLL_MS_MAX)
+        await clock.sleep_ms(min(backoff.next_ms(), max(1, deadline_ms - clock.monotonic_ms())))
         stable_offset, _ = await offsets()

@@ -8,7 +8,7 @@ the queue's other records continue to be delivered meanwhile.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 from typing import Final
@@ -17,6 +17,7 @@ from logcluster.broker.queues.environment import Environment, Letters, Receipts,
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.ended_records import EndedRecords
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import InvalidConfig, InvalidRecord, LogClusterError, MessageTooLarge, RequestTimedOut
 from logcluster.model.limits import MIB
 from logcluster.model.queues import EndReason, QueuePartitionKey
@@ -52,7 +53,7 @@ class _Attempts:
     """The batch in flight has the newest letters."""
     failure: LogClusterError | None = None
     retry_ms: int = 0
-    pause_ms: int = PAUSE_MS_MIN
+    backoff: Backoff = field(default_factory=lambda: Backoff(PAUSE_MS_MIN, PAUSE_MS_MAX))
     count_max: int = LETTERS_MAX
 
 
@@ -116,7 +117,7 @@ class RoutingTask:
         self.wake()
 
     async def _run(self) -> None:
-        pause_ms = PAUSE_MS_MIN
+        backoff = Backoff(PAUSE_MS_MIN, PAUSE_MS_MAX)
         try:
             while self.is_running and self._ended.routing_count:
                 try:
@@ -124,10 +125,10 @@ class RoutingTask:
                 except LogClusterError as error:
                     self._failure, self._called_ms = error, None
                     self._note()
-                    await self._environment.clock.sleep_ms(pause_ms)
-                    pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
+                    await self._environment.clock.sleep_ms(backoff.next_ms())
                 else:
-                    self._failure, pause_ms = None, PAUSE_MS_MIN
+                    self._failure = None
+                    backoff.reset()
                     self._note()
         finally:
             self.is_running, self._failure, self._reported = False, None, None
@@ -243,9 +244,9 @@ class RoutingTask:
         else:
             # A target that takes nothing is probed with one letter, which also bounds the duplicates of a timeout.
             attempts.count_max = min(2 * len(stored) + 1, LETTERS_MAX)
-            attempts.pause_ms = PAUSE_MS_MIN if stored else attempts.pause_ms
-            attempts.retry_ms = self._environment.clock.monotonic_ms() + attempts.pause_ms
-            attempts.pause_ms = min(2 * attempts.pause_ms, PAUSE_MS_MAX)
+            if stored:
+                attempts.backoff.reset()
+            attempts.retry_ms = self._environment.clock.monotonic_ms() + attempts.backoff.next_ms()
         self._on_change()
         self.wake()
 

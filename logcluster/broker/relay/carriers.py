@@ -8,11 +8,11 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 import grpc
 
+from logcluster.broker.forwarding import append_locally
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
-from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import Disconnected, LogClusterError
 from logcluster.model.ids import Endpoint, TopicId
 from logcluster.model.routing.entries import NamedQueue
@@ -107,7 +107,8 @@ class LaneCarrier:
         """See `Carrier.send`."""
         is_light = parcels[0].queue.owner is not None
         if not is_light and broker.broker_id == self._broker_id:
-            self._append_locally(parcels, results)
+            batches = [(address, data, epoch) for _, address, data, epoch in parcels]
+            append_locally(self._produce, batches, lambda errors, _: results(errors), timeout_ms=ATTEMPT_TIMEOUT_MS)
             return
         try:
             method = self._method(broker, is_light)
@@ -130,19 +131,6 @@ class LaneCarrier:
             method = data_pb2_grpc.DataServiceStub(channel).Produce
         self._stubs[broker.broker_id, is_light] = channel, method
         return method
-
-    def _append_locally(self, parcels: Sequence[Parcel], results: Results) -> None:
-        errors: list[LogClusterError | None] = [None] * len(parcels)
-
-        def report(index: int, _produced: object, error: LogClusterError | None) -> None:
-            errors[index] = error
-
-        call = self._produce.open(
-            THIS_NODE, report, partial(results, errors), acks_all=True, timeout_ms=ATTEMPT_TIMEOUT_MS
-        )
-        for index, parcel in enumerate(parcels):
-            call.append(parcel.address, parcel.data, index, leader_epoch=parcel.leader_epoch)
-        call.end()
 
 
 def _produce_request(parcels: Sequence[Parcel]) -> data_pb2.ProduceRequest:

@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from logcluster.core.metadata.registrations import PartitionRegistration
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
@@ -108,7 +109,7 @@ class Rechecks:
         self._on_sound = on_sound
         self._clock = clock
         self._disk = disk
-        self._waits_ms: dict[TopicIdPartition, int] = {}
+        self._backoffs: dict[TopicIdPartition, Backoff] = {}
         self._due_ms: dict[TopicIdPartition, int] = {}
 
     async def run(self) -> None:
@@ -121,14 +122,13 @@ class Rechecks:
         """Recheck what is due."""
         now_ms = self._clock.monotonic_ms()
         offline = [key for key in self._damaged.reports if self._has_no_leader(key)]
-        self._waits_ms = {key: self._waits_ms.get(key, RECHECK_MS_MIN) for key in offline}
+        self._backoffs = {key: self._backoffs.get(key) or Backoff(RECHECK_MS_MIN, RECHECK_MS_MAX) for key in offline}
         self._due_ms = {key: self._due_ms.get(key, now_ms) for key in offline}
         for key in offline:
             if self._due_ms[key] > now_ms:
                 continue
             await self._recheck(key)
-            self._due_ms[key] = self._clock.monotonic_ms() + self._waits_ms[key]
-            self._waits_ms[key] = min(2 * self._waits_ms[key], RECHECK_MS_MAX)
+            self._due_ms[key] = self._clock.monotonic_ms() + self._backoffs[key].next_ms()
 
     async def _recheck(self, key: TopicIdPartition) -> None:
         look = self._log_manager.prepare_recheck(key)

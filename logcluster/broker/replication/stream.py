@@ -31,6 +31,7 @@ from logcluster.broker.replication.truncation_guard import can_wait, cuts_compac
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.follower import AskAgain, FollowerDecision, Refuse, Restart, Truncate
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import DiskFull, LogClusterError, OffsetOutOfRange
@@ -235,7 +236,7 @@ class ReplicaStream:
                 started_ms = self._clock.monotonic_ms()
                 if await self._run_once() and self._clock.monotonic_ms() - started_ms >= STREAM_MS_MIN:
                     failures = 0
-                delay_ms = 0 if failures == 0 else min(RECONNECT_MS_MAX, 10 << min(failures, 10))
+                delay_ms = 0 if failures == 0 else doubled_ms(10, RECONNECT_MS_MAX, times=failures)
                 failures += 1
                 await self._clock.sleep_ms(delay_ms)
         finally:

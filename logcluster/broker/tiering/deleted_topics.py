@@ -19,6 +19,7 @@ from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, 
 from logcluster.core.metadata.tiering_settings import may_have_objects
 from logcluster.core.tiering.forks import is_kept, parse_marker
 from logcluster.core.tiering.names import cluster_folder, parse_path, parse_topic_folder
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.objects.store import ObjectStore
 from logcluster.runtime.clock import Clock
@@ -62,16 +63,15 @@ class DeletedTopics:
         """Sweep whenever it is due, until cancelled."""
         while True:
             await self._wait_until_due()
-            backoff_ms = BACKOFF_MS_MIN
+            backoff = Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
             while True:
                 try:
                     await self._sweep()
                     break
                 except RemoteStorageUnavailable as error:
-                    if backoff_ms == BACKOFF_MS_MIN:
+                    if backoff.count == 0:
                         log.warning("tiering_sweep_failed", error=error.message)
-                await self._clock.sleep_ms(backoff_ms)
-                backoff_ms = min(2 * backoff_ms, BACKOFF_MS_MAX)
+                await self._clock.sleep_ms(backoff.next_ms())
             if not self._due_ms:
                 self._schedule(INTERVAL_MS)
 

@@ -16,6 +16,7 @@ from logcluster.broker.cluster_clock import safe_retention_ms
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.tiering import local_log
 from logcluster.broker.tiering.writer import RemoteWriter, Services
+from logcluster.model.backoff import Backoff
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, RemoteStorageUnavailable
 from logcluster.model.probes import probe
@@ -187,7 +188,7 @@ class LedPartition:
         *,
         on_error: Callable[[LogClusterError], None],
     ) -> None:
-        delay_ms = RETRY_MS_MIN
+        backoff = Backoff(RETRY_MS_MIN, RETRY_MS_MAX)
         while self._replica.log.failure is None:
             try:
                 if not is_due():
@@ -195,10 +196,9 @@ class LedPartition:
                 await attempt()
             except (LogClusterError, OSError) as error:
                 on_error(_unknown_age(error) if isinstance(error, OSError) else error)
-                await self._clock.sleep_ms(delay_ms)
-                delay_ms = min(2 * delay_ms, RETRY_MS_MAX)
+                await self._clock.sleep_ms(backoff.next_ms())
             else:
-                delay_ms = RETRY_MS_MIN
+                backoff.reset()
                 await self._clock.sleep_ms(1)  # a round may have had nothing to wait for
 
 

@@ -13,6 +13,7 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import RemoteStorageUnavailable
 from logcluster.model.ids import Endpoint
 from logcluster.objects.store import ObjectStore
@@ -89,7 +90,7 @@ class SharingCheck:
         return is_host and not self.is_shared_with(broker_id)
 
     async def _confirm(self, store: ObjectStore, broker_id: int, epoch: int) -> None:
-        failure_count, backoff_ms = 0, BACKOFF_MS_MIN
+        failure_count, backoff = 0, Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
         while self._needs_check(broker_id, epoch):
             name, problem = self._name, None
             try:
@@ -107,8 +108,7 @@ class SharingCheck:
                     log.warning("tiering_store_not_shared", broker=broker_id, reason=problem)
                 if failure_count >= FAILURES_REPORTED:
                     self.problems[broker_id] = problem
-            await self._clock.sleep_ms(backoff_ms)
-            backoff_ms = min(2 * backoff_ms, BACKOFF_MS_MAX)
+            await self._clock.sleep_ms(backoff.next_ms())
         if self._asked_epochs.get(broker_id) == epoch:
             del self._asked_epochs[broker_id]
             self.problems.pop(broker_id, None)

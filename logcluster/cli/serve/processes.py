@@ -16,7 +16,7 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +25,7 @@ from logcluster.cli.serve.systemd import SOCKET_VARIABLE, Notifier, ProcessHealt
 from logcluster.config import NodeConfig
 from logcluster.devcluster.probe import readiness_at
 from logcluster.devcluster.processes import own_command, own_environment
+from logcluster.model.backoff import Backoff
 from logcluster.observability import logs
 from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.scope import TaskScope
@@ -48,7 +49,7 @@ class BrokerProcess:
         has_lasted: Whether it has run stably at least once.
         has_crashed: Whether it has ever exited by itself.
         has_responded: Whether it has ever answered a readiness probe.
-        pause_ms: The pause before its next start.
+        backoff: The pauses before its restarts.
     """
 
     config: NodeConfig
@@ -56,7 +57,7 @@ class BrokerProcess:
     child: asyncio.subprocess.Process | None = None
     exit_code: int | None = None
     has_lasted: bool = False
-    pause_ms: int = PAUSE_MS_MIN
+    backoff: Backoff = field(default_factory=lambda: Backoff(PAUSE_MS_MIN, PAUSE_MS_MAX))
     has_crashed: bool = False
     has_responded: bool = False
 
@@ -66,9 +67,8 @@ class BrokerProcess:
         self.exit_code = _exit_code(return_code)
         if ran_ms >= LASTING_MS:
             self.has_lasted = True
-            self.pause_ms = PAUSE_MS_MIN
-        pause_ms, self.pause_ms = self.pause_ms, min(2 * self.pause_ms, PAUSE_MS_MAX)
-        return pause_ms
+            self.backoff.reset()
+        return self.backoff.next_ms()
 
     async def health(self) -> ProcessHealth:
         """Probe the broker's readiness."""

@@ -11,6 +11,7 @@ from typing import Final
 
 from logcluster.client.fetching.subscription import PartitionState, ReadReplica
 from logcluster.client.metadata import Metadata
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import data_pb2
@@ -83,7 +84,7 @@ class ReadReplicas:
         probe("client.fetch.returned_to_leader")
         state.read_replica = None
         state.follower_failures += UNREACHABLE_WEIGHT if is_unreachable else 1
-        delay_ms = min(LEADER_ONLY_MS_MIN << min(state.follower_failures - 1, 16), LEADER_ONLY_MS_MAX)
+        delay_ms = doubled_ms(LEADER_ONLY_MS_MIN, LEADER_ONLY_MS_MAX, times=state.follower_failures - 1)
         state.leader_only_until_ms = self._clock.monotonic_ms() + delay_ms
         self._metadata.request_refresh()
         return True

@@ -154,6 +154,16 @@ class MetadataImage:
         topic = self.topics.get(topic_id)
         return None if topic is None else topic.partitions.get(index)
 
+    def leader_broker(self, topic: str | bytes, index: int) -> BrokerRegistration | None:
+        """Return the broker that leads a partition, or None if it has no leader or does not exist.
+
+        Args:
+            topic: the name or the ID of the topic.
+        """
+        found = self.topic_by_name(topic) if isinstance(topic, str) else self.topics.get(TopicId(topic))
+        partition = None if found is None else found.partitions.get(index)
+        return None if partition is None or partition.leader_id is None else self.brokers.get(partition.leader_id)
+
     def remote_log(self, partition: TopicIdPartition) -> RemoteLog:
         """What a partition has in the object store; `NO_REMOTE_LOG` if it was never tiered or does not exist."""
         topic = self.topics.get(partition.topic_id)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Literal
+from typing import Literal
 
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.queues import EndReason, QueuePolicy
 
 EndAction = Literal["dead-letter", "drop", "block", "route"]
-_DOUBLINGS_MAX: Final = 40
-"""More would only make large numbers, which are capped anyway."""
 
 
 def delay_after_failure(
@@ -31,8 +30,7 @@ def delay_after_failure(
         return 0
     if policy.retry_delays_ms:
         return policy.retry_delays_ms[min(failure_count, len(policy.retry_delays_ms)) - 1]
-    doublings = min(failure_count - 1, _DOUBLINGS_MAX)
-    delay_ms = min(policy.retry_backoff_ms << doublings, policy.retry_backoff_max_ms)
+    delay_ms = doubled_ms(policy.retry_backoff_ms, policy.retry_backoff_max_ms, times=failure_count - 1)
     return delay_ms + int(delay_ms * policy.retry_jitter * random())
 
 

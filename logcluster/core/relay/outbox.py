@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from logcluster.core.replication.producer_state import advance_sequence
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import (
     InvalidProducerEpoch,
     LogClusterError,
@@ -317,7 +318,7 @@ class Outbox(Generic[Ticket]):
             self._start_over()
         self._rewind()
         self._last_error = error
-        self.retry_at_ms = now_ms + min(BACKOFF_MS_MIN << min(self.failure_count, 16), BACKOFF_MS_MAX)
+        self.retry_at_ms = now_ms + doubled_ms(BACKOFF_MS_MIN, BACKOFF_MS_MAX, times=self.failure_count)
         self.failure_count += 1
 
     def _give_up(self, error: LogClusterError, resolved: list[Batch[Ticket]]) -> None:

@@ -39,6 +39,9 @@ class World:
         registration = SimpleNamespace(leader_id=self.leader_id, leader_epoch=self.leader_epoch)
         return None if topic_id in self.deleted else registration
 
+    def leader_broker(self, topic_id, index):
+        return self.brokers.get(self.leader_id)
+
     # The clock.
 
     def monotonic_ms(self):

@@ -12,6 +12,7 @@ import pytest
 from logcluster.cli.serve import processes
 from logcluster.cli.serve.processes import LASTING_MS, PAUSE_MS_MAX, PAUSE_MS_MIN, BrokerProcess, Supervisor
 from logcluster.config import load
+from logcluster.model.backoff import Backoff
 
 BASE = ("cluster.id=c", "node.id=0", 'quorum.voters=["0@a:7071"]', "data.dir=/d", "node.processes=2")
 CONFIGS = load(None, BASE).each_process
@@ -22,7 +23,7 @@ RUNS = "trap 'exit 0' TERM; echo x >> {mark}; while :; do sleep 0.02; done"
 
 def brokers(tmp_path: Path, *scripts: str) -> list[BrokerProcess]:
     return [
-        BrokerProcess(config, ["/bin/sh", "-c", script.format(mark=tmp_path / str(number))], pause_ms=1)
+        BrokerProcess(config, ["/bin/sh", "-c", script.format(mark=tmp_path / str(number))], backoff=Backoff(1, 1_000))
         for number, (config, script) in enumerate(zip(CONFIGS, scripts, strict=True))
     ]
 

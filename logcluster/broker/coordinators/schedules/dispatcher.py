@@ -38,6 +38,7 @@ from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import is_read_only
 from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import InvalidRecord, LogClusterError, NotReady, UnknownTopicId
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.model.limits import KIB, MIB
@@ -312,7 +313,7 @@ class ScheduleDispatcher(Listener):
         probe("schedules.delivery.put_off")
         self._failures[name] += 1
         failures = self._failures[name]
-        pause_ms = min(RETRY_PAUSE_MS << min(failures - 1, 10), RETRY_PAUSE_MS_MAX)
+        pause_ms = doubled_ms(RETRY_PAUSE_MS, RETRY_PAUSE_MS_MAX, times=failures - 1)
         self._not_before_ms[name] = self._clock.monotonic_ms() + pause_ms
         self._problems[name] = error.message
         if failures == FAILURES_UNTIL_WARNING and is_recurring(name):

@@ -16,6 +16,7 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 from logcluster.core.coordinators.transactions.records import OpenValue
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import (
     GroupIdNotFound,
     LogClusterError,
@@ -60,7 +61,7 @@ class PendingMarkers:
     """
 
     __slots__ = ("began_ms", "continues", "coordinator_epoch", "groups", "is_long", "keeps_epoch", "outcome",
-                 "partitions", "pause_ms", "queues", "shard", "transaction", "waiters")  # fmt: skip
+                 "partitions", "pauses", "queues", "shard", "transaction", "waiters")  # fmt: skip
 
     def __init__(
         self, shard: TopicPartition, transaction_id: str, value: OpenValue, *, coordinator_epoch: int, now_ms: int
@@ -76,7 +77,7 @@ class PendingMarkers:
         self.queues = dict.fromkeys(value.queues)
         self.began_ms = now_ms
         self.is_long = False
-        self.pause_ms = PAUSE_MS_MIN
+        self.pauses = Backoff(PAUSE_MS_MIN, PAUSE_MS_MAX)
         self.waiters: list[asyncio.Future[WaitResult]] = []
 
     @property
@@ -227,9 +228,7 @@ class MarkerSender:
             self._send(pending, partitions)
 
     async def _pause(self, pending: PendingMarkers) -> None:
-        pause_ms = pending.pause_ms
-        pending.pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
-        await self._clock.sleep_ms(pause_ms)
+        await self._clock.sleep_ms(pending.pauses.next_ms())
 
     def _is_current(self, pending: PendingMarkers) -> bool:
         return self._pending.get(pending.transaction.transactional_id) is pending

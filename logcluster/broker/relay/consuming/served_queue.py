@@ -21,6 +21,7 @@ from logcluster.broker.relay.consuming.stock import Stock
 from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.backoff import Backoff
 from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, QueueNotFound
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
@@ -185,7 +186,7 @@ class ServedQueue:
             await self._roll_call.wait()
 
     async def _find_leadership(self) -> Leadership:
-        environment, pause_ms = self._environment, 1
+        environment, backoff = self._environment, Backoff(1, LEADERSHIP_PAUSE_MS_MAX)
         deadline_ms = environment.clock.monotonic_ms() + LEADERSHIP_WAIT_MS
         while environment.clock.monotonic_ms() < deadline_ms:
             image = environment.loader.image
@@ -198,8 +199,7 @@ class ServedQueue:
                 led = environment.queues.led([image.topics[self.topic_id].name])
                 if led and not led[0].is_being_deleted:  # a deletion outlasts the task that began it
                     return led[0]
-            await environment.clock.sleep_ms(pause_ms)
-            pause_ms = min(2 * pause_ms, LEADERSHIP_PAUSE_MS_MAX)
+            await environment.clock.sleep_ms(backoff.next_ms())
         raise NotLeaderOrFollower
 
     async def _step(self) -> None:

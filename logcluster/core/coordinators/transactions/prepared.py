@@ -21,6 +21,7 @@ from logcluster.core.coordinators.transactions.records import (
 )
 from logcluster.core.coordinators.transactions.requests import TransactionSettings
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import InvalidRequest, InvalidTransactionState, MessageTooLarge
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, TRANSACTION_EPOCH_MAX
 from logcluster.model.probes import probe
@@ -56,8 +57,8 @@ def next_question_ms(value: PreparedValue, settings: TransactionSettings) -> int
     """When a client is to be asked (wall clock); None: never again. Each pause is twice as long as the one before."""
     if value.outcome is not None or value.asked_count >= settings.check_back_count_max:
         return None
-    delay_ms = settings.check_back_delay_ms << min(value.asked_count, 32)
-    return value.changed_ms + min(delay_ms, settings.check_back_delay_max_ms)
+    delay_ms = doubled_ms(settings.check_back_delay_ms, settings.check_back_delay_max_ms, times=value.asked_count)
+    return value.changed_ms + delay_ms
 
 
 class PreparedTransactions:
