@@ -19,15 +19,23 @@ _descriptors: Final[deque[int]] = deque()
 _lock: Final = threading.Lock()
 
 
+def open_claim(host: str, port: int) -> socket.socket | None:
+    """Claim a port number until the socket is closed. Return None if this process or another has claimed it."""
+    claim = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)
+    try:
+        claim.bind((host, port))
+    except OSError:
+        claim.close()
+        return None
+    return claim
+
+
 def claim_port(host: str, port: int) -> bool:
-    """Claim a port number. Return False if it is claimed already, by this process or another."""
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as claim:
-        try:
-            claim.bind((host, port))
-        except OSError:
-            return False
-        with _lock:
-            _descriptors.append(claim.detach())
-            if len(_descriptors) > CLAIMS_MAX:
-                os.close(_descriptors.popleft())
+    """Claim a port number for this process. Return False if it is claimed already."""
+    if (claim := open_claim(host, port)) is None:
+        return False
+    with _lock:
+        _descriptors.append(claim.detach())
+        if len(_descriptors) > CLAIMS_MAX:
+            os.close(_descriptors.popleft())
     return True

@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from logcluster.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_STEP, NodePorts
+from logcluster.devcluster.port_claims import open_claim
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane.network import ConnectionType, LaneProtocol, Listener
@@ -36,6 +37,9 @@ class ReservedPorts:
         self._sockets: dict[int, socket.socket] = {}
         for _ in range(_ATTEMPTS_MAX):
             first = randomness.randrange(FREE_PORT_FIRST, FREE_PORT_LAST, PORT_STEP)
+            if (claim := open_claim(HOST, first)) is None:
+                continue  # chosen for a broker process that has not bound it yet
+            self._claim = claim
             self.ports = NodePorts(grpc=first, lane=first + 1, http=first + 2)
             try:
                 self.reserve(is_first=True)
@@ -66,6 +70,7 @@ class ReservedPorts:
 
     def close(self) -> None:
         """Give up the ports."""
+        self._claim.close()
         while self._sockets:
             self._sockets.popitem()[1].close()
 

@@ -25,6 +25,7 @@ import pytest
 import logcluster
 from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.devcluster.layout import free_ports
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.lane.network import LaneProtocol
 from logcluster.testing import BrokerFailed, InProcessCluster
@@ -93,6 +94,14 @@ def test_a_killed_broker_refuses_connections_and_keeps_its_ports(cluster) -> Non
         assert probe.connect_ex(("127.0.0.1", port)) == errno.ECONNREFUSED
     with socket.socket() as probe, pytest.raises(OSError, match="in use"):
         probe.bind(("127.0.0.1", port))
+
+
+def test_ports_that_were_chosen_for_a_starting_process_are_left_alone() -> None:
+    (chosen,) = free_ports(1, Random(2))
+    reserved = ReservedPorts(Random(2))
+    reserved.close()
+
+    assert reserved.ports != chosen
 
 
 def test_clusters_that_draw_the_same_ports_do_not_share_them() -> None:
