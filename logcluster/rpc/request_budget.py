@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable, Hashable
 from typing import Final
 
-from logcluster.model.caller import Caller
+from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import MIB, REQUEST_BYTES_DEFAULT, UNAUTHENTICATED_BYTES_MAX
 
@@ -35,7 +35,7 @@ class Lease:
     """
 
     __slots__ = ("checked_bytes", "client", "is_arriving", "is_granted", "on_granted", "on_stalled", "pool",
-                 "received_bytes", "size_bytes")  # fmt: skip
+                 "received_bytes", "size_bytes", "user")  # fmt: skip
 
     def __init__(
         self,
@@ -46,6 +46,7 @@ class Lease:
         on_stalled: Callable[[], None],
     ) -> None:
         self.pool = pool
+        self.user = caller.principal
         self.client = (caller.principal, caller.address, caller.client_id)
         self.size_bytes = size_bytes
         self.on_granted = on_granted
@@ -68,7 +69,8 @@ class _Pool:
         self.waiting: dict[Lease, None] = {}
         self._size_bytes_max = size_bytes_max
         self._granted: dict[Lease, None] = {}
-        self._by_client: dict[Hashable, int] = {}
+        self._held: dict[Hashable, int] = {}
+        """Granted bytes, by client and by user."""
         self._timer: asyncio.TimerHandle | None = None
 
     def add(self, lease: Lease) -> None:
@@ -82,17 +84,19 @@ class _Pool:
     def grant(self, lease: Lease) -> None:
         lease.is_granted = True
         self._granted[lease] = None
-        self.size_bytes += lease.size_bytes
-        self._by_client[lease.client] = self._by_client.get(lease.client, 0) + lease.size_bytes
+        self._count(lease, lease.size_bytes)
+
+    def _count(self, lease: Lease, size_bytes: int) -> None:
+        self.size_bytes += size_bytes
+        for holder in (lease.client, lease.user):
+            if held_bytes := self._held.pop(holder, 0) + size_bytes:
+                self._held[holder] = held_bytes
 
     def remove(self, lease: Lease) -> None:
         self.waiting.pop(lease, None)
         if lease in self._granted:
             del self._granted[lease]
-            self.size_bytes -= lease.size_bytes
-            self._by_client[lease.client] -= lease.size_bytes
-            if not self._by_client[lease.client]:
-                del self._by_client[lease.client]
+            self._count(lease, -lease.size_bytes)
             self._grant_waiting()
         if self._timer is not None and not self.waiting:
             self._timer.cancel()
@@ -112,8 +116,11 @@ class _Pool:
                 waiter.on_granted()
 
     def _fits(self, lease: Lease) -> bool:
-        """One client gets half of the pool, or one request; an empty pool admits a request of any size."""
-        held_bytes = self._by_client.get(lease.client, 0)
+        """A client gets half of the pool and a user three quarters, or one request. An empty pool admits any size."""
+        held_bytes = 0 if lease.user == ANONYMOUS else self._held.get(lease.user, 0)
+        if held_bytes and 4 * (held_bytes + lease.size_bytes) > 3 * self._size_bytes_max:
+            return False
+        held_bytes = self._held.get(lease.client, 0)
         if held_bytes and 2 * (held_bytes + lease.size_bytes) > self._size_bytes_max:
             return False
         return not self.size_bytes or self.size_bytes + lease.size_bytes <= self._size_bytes_max

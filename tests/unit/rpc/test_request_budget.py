@@ -88,3 +88,13 @@ def test_the_largest_unauthenticated_holder_is_evicted():
     assert not evicted
     pool.hold(login, 1)
     assert (evicted, pool.size_bytes) == (["large"], 31)
+
+
+async def test_the_clients_of_one_user_leave_a_quarter_to_other_users():
+    budget = RequestBudget(256 * MIB)
+
+    def granted(user):
+        callers = [NOBODY._replace(principal=user, client_id=str(number)) for number in range(100)]
+        return sum(budget.reserve(one, MIB, on_granted=bool, on_stalled=bool).is_granted for one in callers)
+
+    assert [granted("first"), granted("second")] == [72, 24]
