@@ -16,8 +16,10 @@ PoolBytes = Annotated[int, Meta(ge=1_024)]
 class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Memory that the users of one broker share. One user may take half of each pool."""
 
-    group_members_bytes_max: Dynamic[PoolBytes] = 128 * MIB
-    """Memory for the members of the groups that this broker coordinates."""
+    groups_bytes_max: Dynamic[PoolBytes] = 96 * MIB
+    """Memory for the consumer groups and share groups that have members, and that this broker coordinates."""
+    transactions_bytes_max: Dynamic[PoolBytes] = 32 * MIB
+    """Memory for the open transactions that this broker coordinates."""
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each pool by its name."""

@@ -45,6 +45,7 @@ class Groups(Component):
         section, clock = context.config.groups, context.clock
         topics = CurrentTopics(context.image)
         coordinator = GroupCoordinator(_settings(section), topics)
+        coordinator.pool = pool = context.pools["groups"]
         self.runtime = context.components.require(CoordinatorStore).runtime(coordinator, GroupRecordCodec())
         self.topic = InternalTopic(
             GROUP_TOPIC,
@@ -70,7 +71,9 @@ class Groups(Component):
         self.forwarder = GroupForwarder(
             self.host, context.channels, broker_id=context.node_id, clock=clock, pauses=context.lifecycle.pauses
         )
-        shares = ShareGroups(session_timeout_ms=section.session_timeout_ms, members_max=section.members_max)
+        self._shares = shares = ShareGroups(
+            session_timeout_ms=section.session_timeout_ms, members_max=section.members_max, pool=pool
+        )
         self.share_members = LocalShareMembers(
             shares,
             self.runtime,
@@ -113,6 +116,13 @@ class Groups(Component):
     async def start(self) -> None:
         self.runtime.start()
         self._scope.spawn(self.host.run_sweeps(), name="sweeps")
+        self._scope.spawn(self._expire_share_members(), name="share-members")
+
+    async def _expire_share_members(self) -> None:
+        """Expired members must leave the pool even if no share group is used any more."""
+        while True:
+            await self._context.clock.sleep_ms(self._shares.session_timeout_ms)
+            self._shares.expire(self._context.lifecycle.pauses.running_ms())
 
     async def close(self) -> None:
         await self._scope.close()

@@ -53,6 +53,7 @@ class Transactions(Component):
         self._markers = MarkerHandler(context.replicas, clock=clock)
         self._scope = TaskScope("transactions", on_fault=context.on_fault)
         coordinator, codec = TransactionCoordinator(_settings(section)), TransactionRecordCodec()
+        coordinator.pool = context.pools["transactions"]
         self.runtime = shared.runtime(coordinator, codec)
         self.topic = topic = InternalTopic(
             TRANSACTION_TOPIC,

@@ -266,6 +266,7 @@ def _classic_member(value: ClassicMemberValue) -> pb.ClassicMemberValue:
         rebalance_timeout_ms=value.rebalance_timeout_ms,
         protocols=[pb.ClassicProtocol(name=name, metadata=metadata) for name, metadata in value.protocols],
         assignment=value.assignment,
+        principal=value.principal,
         joined_ms=value.joined_ms,
     )
 
@@ -279,6 +280,7 @@ def _classic_member_value(message: pb.ClassicMemberValue) -> ClassicMemberValue:
         rebalance_timeout_ms=message.rebalance_timeout_ms,
         protocols=tuple((protocol.name, protocol.metadata) for protocol in message.protocols),
         assignment=message.assignment,
+        principal=message.principal,
         joined_ms=message.joined_ms,
     )
 

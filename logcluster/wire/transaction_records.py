@@ -104,6 +104,7 @@ def _id(value: IdValue) -> bytes:
         previous_instance_id=value.previous_instance_id,
         timeout_ms=value.timeout_ms,
         used_ms=value.used_ms,
+        principal=value.principal,
         number=value.producer.number,
         last=None
         if last is None
@@ -129,6 +130,7 @@ def _id_value(message: pb.TransactionalIdValue) -> IdValue:
         previous_instance_id=message.previous_instance_id,
         timeout_ms=message.timeout_ms,
         used_ms=message.used_ms,
+        principal=message.principal,
         last=None
         if last is None
         else EndedTransaction(

@@ -64,9 +64,10 @@ class Held(Generic[AnyEntity]):
         last_offset: the end of the last batch with its records. Its state is committed when that offset is.
         noted_ms: the time of its entry in the shard's heap of deadlines; None if it has no entry.
         key_count: its number of keys when last counted, plus one, so that an entity without keys also counts.
+        owner, size_bytes: what was last counted in the pool.
     """
 
-    __slots__ = ("entity", "is_stored", "key_count", "last_offset", "noted_ms")
+    __slots__ = ("entity", "is_stored", "key_count", "last_offset", "noted_ms", "owner", "size_bytes")
 
     def __init__(self, entity: AnyEntity, *, is_stored: bool = False) -> None:
         self.entity = entity
@@ -74,3 +75,5 @@ class Held(Generic[AnyEntity]):
         self.last_offset = 0
         self.noted_ms: int | None = None
         self.key_count = 0
+        self.owner = ""
+        self.size_bytes = 0

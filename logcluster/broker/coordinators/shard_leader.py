@@ -34,6 +34,8 @@ log = get_logger("coordinators")
 RETRY_PAUSE_MS: Final = 200
 REQUESTS_PER_TURN_MAX: Final = 500
 ENTITIES_PER_PIECE: Final = 100
+CACHED_KEY_BYTES: Final = 1_024
+"""Large entities count as more keys, so that the limit of the cache also bounds its bytes."""
 INTERNAL_TIMEOUT_MS: Final = 10_000
 
 
@@ -97,7 +99,8 @@ class ShardLeader:
         self._reading_count = 0
         for request in waiting:
             request.fail(NotCoordinator(reason))
-        self._store.cached_key_count -= sum(held.key_count for held in self.held.values())
+        for held in self.held.values():
+            self._count(held, -1)
         self.held.clear()
         self._deadlines.clear()
         if self._timer is not None:
@@ -258,13 +261,26 @@ class ShardLeader:
         """Keep an entity that was read from the store."""
         held.entity.on_loaded(self._clock.monotonic_ms())
         self.held[key] = held
-        held.key_count = held.entity.key_count + 1
-        self._store.cached_key_count += held.key_count
+        self._measure(held)
         self._note_deadline(key, held)
 
     def _forget(self, key: str, held: Held[Any]) -> None:
         if self.held.pop(key, None) is not None:
-            self._store.cached_key_count -= held.key_count
+            self._count(held, -1)
+
+    def _measure(self, held: Held[Any]) -> None:
+        entity = held.entity
+        owner, size_bytes = entity.owner, entity.memory_bytes
+        key_count = max(entity.key_count, size_bytes // CACHED_KEY_BYTES) + 1
+        if size_bytes != held.size_bytes or key_count != held.key_count or owner != held.owner:
+            self._count(held, -1)
+            held.owner, held.size_bytes, held.key_count = owner, size_bytes, key_count
+            self._count(held, 1)
+
+    def _count(self, held: Held[Any], sign: int) -> None:
+        self._store.cached_key_count += sign * held.key_count
+        if held.owner and self._coordinator.pool is not None:
+            self._coordinator.pool.add(held.owner, sign * held.size_bytes)
 
     def _trim(self) -> None:
         """Forget entities at rest, those that were used least recently first, while there are too many keys."""
@@ -284,9 +300,7 @@ class ShardLeader:
         if self.held.pop(key, None) is not held:
             return
         self.held[key] = held
-        key_count = held.entity.key_count + 1
-        self._store.cached_key_count += key_count - held.key_count
-        held.key_count = key_count
+        self._measure(held)
         self._note_deadline(key, held)
 
     def on_committed(self, key: str, result: Result[Any, Any]) -> None:

@@ -184,7 +184,7 @@ class GroupRequests:
         Cancellation: the member has not joined.
         """
         self._access.check(caller, Operation.READ_GROUP, request.group)
-        return await self._host.join(request, timeout_ms=timeout_ms)
+        return await self._host.join(replace(request, principal=caller.principal), timeout_ms=timeout_ms)
 
     async def sync(self, caller: Caller, request: SyncGroup, *, timeout_ms: int) -> SyncResult:
         """Give a classic member its assignment; waits for the leader's. Cancellation: what it brought may be taken."""

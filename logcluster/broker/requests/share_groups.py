@@ -50,7 +50,7 @@ class ShareGroupAdmin:
         self._access.check(caller, Operation.READ_GROUP, request.group)
         for topic in request.topics or ():
             self._access.check(caller, Operation.DESCRIBE_TOPIC, topic)
-        return self._members.heartbeat(request)
+        return self._members.heartbeat(request._replace(principal=caller.principal))
 
     def allowed_operations(self, caller: Caller, group: str) -> frozenset[AclOperation]:
         """What the caller may do with a group."""

@@ -168,7 +168,7 @@ class TransactionRequests:
     async def init(self, caller: Caller, request: InitTransactions, *, timeout_ms: int) -> ProducerKey:
         """Start or resume an instance of a producer. Cancellation: it may have started."""
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, request.transactional_id)
-        return await self._host.init(request, timeout_ms=timeout_ms)
+        return await self._host.init(request._replace(principal=caller.principal), timeout_ms=timeout_ms)
 
     async def add_partitions(
         self, caller: Caller, transaction: TransactionIdentity, partitions: Sequence[TopicPartition], *, timeout_ms: int

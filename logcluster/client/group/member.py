@@ -20,7 +20,13 @@ from logcluster.client.coordinators import ATTEMPT_MS
 from logcluster.client.fetching.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
 from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership
-from logcluster.model.errors import FencedError, GroupMaxSizeReached, LogClusterError, UnreleasedInstanceId
+from logcluster.model.errors import (
+    FencedError,
+    GroupMaxSizeReached,
+    LimitExceeded,
+    LogClusterError,
+    UnreleasedInstanceId,
+)
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_from_detail, error_from_rpc
@@ -166,7 +172,7 @@ class Member:
         if isinstance(error, UnreleasedInstanceId) and self._may_wait_for_instance():
             await self._pause(INSTANCE_PAUSE_MS)
             return True
-        if isinstance(error, (*ACCESS_ERRORS, GroupMaxSizeReached)):
+        if isinstance(error, (*ACCESS_ERRORS, GroupMaxSizeReached, LimitExceeded)):
             await self._lose(self.membership.lose(is_forgotten=False))
             self.stalls.failed(request.group, error)
             self._was_refused = True

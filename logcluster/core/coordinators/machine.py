@@ -20,6 +20,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import CorruptMessage
 
 Record = TypeVar("Record")
@@ -56,6 +57,16 @@ class Entity(ABC, Generic[Record]):
         """How large it is, in keys, for the bound of the cache."""
         return 1
 
+    @property
+    def memory_bytes(self) -> int:
+        """An estimate of its memory; 0 if `key_count` is a good measure, and the coordinator has no pool."""
+        return 0
+
+    @property
+    def owner(self) -> str:
+        """The user who keeps it in memory, and whose share of `Coordinator.pool` it takes; empty if there is none."""
+        return ""
+
     def on_loaded(self, now_ms: int) -> None:
         """All its records are replayed out of storage: begin sessions and deadlines at `now_ms` (monotonic)."""
 
@@ -85,11 +96,13 @@ class Coordinator(ABC, Generic[AnyEntity, Record]):
         topic: the internal topic whose partitions are its shards.
         follows_metadata: whether `on_metadata_changed` is called. Each call takes a place in the request queue.
         stamps_ages: whether requests use `wall_ms` only to start ages. It is then the latest clock in case of doubt.
+        pool: the runtime counts the entities that have an owner in it, and the handlers check it.
     """
 
     topic: str
     follows_metadata = True
     stamps_ages = False
+    pool: Pool | None = None
 
     @abstractmethod
     def new_entity(self, key: str) -> AnyEntity:

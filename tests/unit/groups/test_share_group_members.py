@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from logcluster.core.coordinators.groups.share_groups import ShareGroups, ShareHeartbeat, ShareHeartbeatResult
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import (
     FencedMemberEpoch,
     GroupMaxSizeReached,
@@ -23,7 +24,7 @@ class Group:
     """A coordinator of share groups, and the topics that it knows."""
 
     def __init__(self) -> None:
-        self.groups = ShareGroups(session_timeout_ms=1_000, members_max=2)
+        self.groups = ShareGroups(session_timeout_ms=1_000, members_max=2, pool=Pool("groups", 1 << 20))
         self.sizes = {"jobs": (JOBS, 2)}
         self.now_ms = 0
 

@@ -416,6 +416,7 @@ def _member(request: JoinGroup, *, joined_ms: int) -> ClassicMemberValue:
         rebalance_timeout_ms=allowed_timeout_ms(request),
         protocols=request.protocols,
         joined_ms=joined_ms,
+        principal=request.principal,
     )
 
 

@@ -42,6 +42,7 @@ class JoinGroup:
     protocols: tuple[tuple[str, bytes], ...]
     must_know_member_id: bool = True
     can_skip_assignment: bool = False
+    principal: str = ""
     reason: str = ""
 
 

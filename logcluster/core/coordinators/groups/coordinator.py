@@ -25,6 +25,7 @@ from logcluster.core.coordinators.groups.classic_requests import (
     SyncResult,
 )
 from logcluster.core.coordinators.groups.group import Group
+from logcluster.core.coordinators.groups.growth import GroupRequest, adds_state
 from logcluster.core.coordinators.groups.records import GroupStateRecord
 from logcluster.core.coordinators.groups.requests import (
     LEAVE_EPOCH,
@@ -79,6 +80,12 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
     def _context(self, now_ms: int, wall_ms: int) -> Context:
         return Context(settings=self.settings, topics=self._topics(), now_ms=now_ms, wall_ms=wall_ms)
 
+    def _check_pool(self, group: Group, request: GroupRequest, principal: str = "") -> None:
+        """Refuse growth while the owner's share is used up. Members that are present keep working."""
+        pool, owner = self.pool, group.owner or principal
+        if pool is not None and owner and not pool.fits(owner, 1) and adds_state(group, request, self._topics()):
+            pool.check(owner, 1)
+
     def heartbeat(
         self, group: Group, request: Heartbeat, now_ms: int, wall_ms: int
     ) -> Result[GroupStateRecord, HeartbeatResult]:
@@ -90,6 +97,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         if group.classic_members and request.member_epoch == LEAVE_EPOCH:
             # Another broker passes it on, which was the coordinator before.
             return self._leave_classic(group, request, now_ms, wall_ms)
+        self._check_pool(group, request, request.principal)
         return members.heartbeat(group, request, self._context(now_ms, wall_ms))
 
     def _leave_classic(
@@ -155,6 +163,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         Raises:
             LogClusterError: as `classic_joining.join` does.
         """
+        self._check_pool(group, request, request.principal)
         return classic_joining.join(group, request, self._context(now_ms, wall_ms), is_newcomer=is_newcomer)
 
     def join_outcome(self, group: Group, request: JoinGroup) -> Result[GroupStateRecord, JoinResult | None]:
@@ -173,6 +182,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         Raises:
             LogClusterError: as `classic.sync` does.
         """
+        self._check_pool(group, request)
         return classic.sync(group, request, self._context(now_ms, wall_ms))
 
     def withdraw(
@@ -214,6 +224,7 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         Raises:
             LogClusterError: as `offsets.commit` does.
         """
+        self._check_pool(group, request)
         return offsets.commit(group, request, self._context(now_ms, wall_ms))
 
     def is_part_of(self, group: Group, transaction: TransactionIdentity) -> bool:

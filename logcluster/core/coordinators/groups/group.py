@@ -32,6 +32,7 @@ from logcluster.core.coordinators.groups.records import (
 )
 from logcluster.core.coordinators.groups.requests import GroupKind, GroupState
 from logcluster.core.coordinators.groups.sessions import Sessions
+from logcluster.core.coordinators.groups.sizes import GROUP_BYTES, ITEM_BYTES, size_of, size_of_metadata
 from logcluster.core.coordinators.machine import Entity
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.invariants import InvariantViolation, invariant
@@ -75,6 +76,20 @@ class Group(Entity[GroupStateRecord]):
         self.sessions = Sessions()
         self.rounds = Rounds()
         self.must_look_at_topics = False
+        self._stored_bytes = GROUP_BYTES
+
+    @property
+    def memory_bytes(self) -> int:
+        rounds = self.rounds
+        size = self._stored_bytes + ITEM_BYTES * (len(rounds.promised) + len(rounds.owners))
+        return size if rounds.round is None else size + sum(map(size_of_metadata, rounds.joined.values()))
+
+    @property
+    def owner(self) -> str:
+        """The user of the first member."""
+        for member in (self.members or self.classic_members or self.rounds.joined).values():
+            return member.principal
+        return ""
 
     @property
     def key_count(self) -> int:
@@ -120,24 +135,31 @@ class Group(Entity[GroupStateRecord]):
             case ClassicMemberRecord():
                 self._replay_member(self.classic_members, record.member_id, record.value)
             case TargetRecord():
-                _put(self.targets, record.member_id, record.value)
+                self._put(self.targets, record.member_id, record.value)
                 self._note_settled(record.member_id)
             case CurrentRecord():
                 self._replay_current(record.member_id, record.value)
             case OffsetRecord():
-                _put(self.offsets, record.partition, record.value)
+                self._put(self.offsets, record.partition, record.value)
             case PendingOffsetRecord():
                 self._replay_pending(record.producer_id, record.partition, record.value)
             case EventRecord():
-                _put(self.events, record.sequence, record.value)
+                self._put(self.events, record.sequence, record.value)
             case _:
                 assert_never(record)
+
+    def _put(self, values: dict[Key, Value], key: Key, value: Value | None) -> None:
+        self._stored_bytes += size_of(value) - size_of(values.get(key))
+        if value is None:
+            values.pop(key, None)
+        else:
+            values[key] = value
 
     def _replay_member(self, members: dict[str, AnyMember], member_id: str, value: AnyMember | None) -> None:
         before = members.get(member_id)
         if before is not None and before.instance_id is not None and self.instances[before.instance_id] == member_id:
             del self.instances[before.instance_id]
-        _put(members, member_id, value)
+        self._put(members, member_id, value)
         if value is None:
             self.sessions.drop(member_id)
         elif value.instance_id is not None:
@@ -149,14 +171,14 @@ class Group(Entity[GroupStateRecord]):
             for partition in (*before.assigned, *before.revoking):
                 if self.holders.get(partition) == member_id:
                     del self.holders[partition]
-        _put(self.currents, member_id, value)
+        self._put(self.currents, member_id, value)
         if value is not None:
             self.holders.update(dict.fromkeys((*value.assigned, *value.revoking), member_id))
         self._note_settled(member_id)
 
     def _replay_pending(self, producer_id: int, partition: TopicIdPartition, value: PendingOffsetValue | None) -> None:
         offsets = self.pending.setdefault(producer_id, {})
-        _put(offsets, partition, value)
+        self._put(offsets, partition, value)
         if not offsets:
             del self.pending[producer_id]
         if value is not None:
@@ -232,6 +254,7 @@ class Group(Entity[GroupStateRecord]):
         twin.unsettled = set(self.unsettled)
         twin.pending = {producer_id: dict(offsets) for producer_id, offsets in self.pending.items()}
         twin.unstable = dict(self.unstable)
+        twin._stored_bytes = self._stored_bytes
         return twin
 
     def removal(self) -> tuple[GroupStateRecord, ...]:
@@ -312,13 +335,6 @@ class Group(Entity[GroupStateRecord]):
         parts += ["offsets " + " ".join(offsets)] if offsets else []
         parts += ["pending " + " ".join(pending)] if pending else []
         return "; ".join(parts)
-
-
-def _put(values: dict[Key, Value], key: Key, value: Value | None) -> None:
-    if value is None:
-        values.pop(key, None)
-    else:
-        values[key] = value
 
 
 def _is_at_target(current: CurrentValue | None, target: TargetValue | None) -> bool:

@@ -117,6 +117,7 @@ class ClassicMemberValue:
     protocols: tuple[tuple[str, bytes], ...]
     joined_ms: int
     assignment: bytes = b""
+    principal: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,8 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from logcluster.core.coordinators.groups.requests import JOIN_EPOCH, LEAVE_EPOCH, Topics
+from logcluster.core.coordinators.groups.sizes import RECORD_BYTES, size_of_names
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import FencedMemberEpoch, GroupMaxSizeReached, InvalidRequest, UnknownMemberId
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import QUEUE_TOPICS_MAX
@@ -34,6 +36,7 @@ class ShareHeartbeat(NamedTuple):
     rack_id: str = ""
     client_id: str = ""
     client_host: str = ""
+    principal: str = ""
 
 
 class ShareTopic(NamedTuple):
@@ -55,6 +58,11 @@ class ShareMember(NamedTuple):
     client_id: str
     client_host: str
     seen_ms: int
+    principal: str = ""
+
+    @property
+    def size_bytes(self) -> int:
+        return 2 * RECORD_BYTES + size_of_names((*self.topics, self.rack_id, self.client_id))
 
 
 class ShareHeartbeatResult(NamedTuple):
@@ -72,7 +80,8 @@ class ShareGroups:
         members_max: the maximum size of one group.
     """
 
-    def __init__(self, *, session_timeout_ms: int, members_max: int) -> None:
+    def __init__(self, *, session_timeout_ms: int, members_max: int, pool: Pool) -> None:
+        self._pool = pool
         self.session_timeout_ms = session_timeout_ms
         self.members_max = members_max
         self._groups: dict[str, dict[str, ShareMember]] = {}
@@ -86,8 +95,9 @@ class ShareGroups:
             InvalidRequest: nobody can be a member like this.
             UnknownMemberId, FencedMemberEpoch: it has to join again.
             GroupMaxSizeReached: there is no place for one more.
+            LimitExceeded: the user's share of the pool is used up.
         """
-        self._expire(now_ms)
+        self.expire(now_ms)
         group, member_id, epoch = request.group, request.member_id, request.member_epoch
         if epoch < LEAVE_EPOCH or not 0 < len(member_id) <= MEMBER_ID_LENGTH_MAX:
             raise InvalidRequest("a share group heartbeat requires a member id and a member epoch of at least -1")
@@ -118,7 +128,7 @@ class ShareGroups:
             if (found := topics.size(name)) is not None
         )
         member_epoch = 1 if before is None else before.member_epoch + (assignment != before.assignment)
-        self._groups.setdefault(group, members)[member_id] = ShareMember(
+        member = ShareMember(
             member_id,
             member_epoch,
             names,
@@ -127,28 +137,34 @@ class ShareGroups:
             request.client_id,
             request.client_host,
             now_ms,
+            request.principal,
         )
-        self._by_age.pop((group, member_id), None)
+        size_bytes = member.size_bytes
+        self._pool.check(member.principal, size_bytes - (0 if before is None else before.size_bytes))
+        self._remove(group, member_id)
+        self._pool.add(member.principal, size_bytes)
+        self._groups.setdefault(group, {})[member_id] = member
         self._by_age[group, member_id] = None
         return ShareHeartbeatResult(member_epoch, None if epoch == member_epoch else assignment)
 
     def members(self, group: str, now_ms: int) -> list[ShareMember]:
         """Who is there, by id."""
-        self._expire(now_ms)
+        self.expire(now_ms)
         return sorted(self._groups.get(group, {}).values())
 
     def groups(self, now_ms: int) -> list[str]:
         """Groups with members, by name."""
-        self._expire(now_ms)
+        self.expire(now_ms)
         return sorted(self._groups)
 
     def forget(self, groups: Collection[str]) -> None:
         """Another broker coordinates these now."""
         for group in groups:
-            for member_id in self._groups.pop(group, {}):
-                del self._by_age[group, member_id]
+            for member_id in list(self._groups.get(group, ())):
+                self._remove(group, member_id)
 
-    def _expire(self, now_ms: int) -> None:
+    def expire(self, now_ms: int) -> None:
+        """Remove the members whose session has ended."""
         while self._by_age:
             group, member_id = next(iter(self._by_age))
             if self._groups[group][member_id].seen_ms + self.session_timeout_ms > now_ms:
@@ -159,6 +175,7 @@ class ShareGroups:
         if (group, member_id) in self._by_age:
             del self._by_age[group, member_id]
             members = self._groups[group]
-            del members[member_id]
+            member = members.pop(member_id)
+            self._pool.add(member.principal, -member.size_bytes)
             if not members:
                 del self._groups[group]

@@ -123,7 +123,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             if new_producer_id is None:
                 return Result(response=InitResult(None))
             first = ProducerKey(new_producer_id, 0)
-            value = IdValue(first, 0, request.instance_id, "", timeout_ms, wall_ms, None)
+            value = IdValue(first, 0, request.instance_id, "", timeout_ms, wall_ms, None, request.principal)
             return Result(records=(IdRecord(entity.name, value),), response=InitResult(first))
         is_same = _is_instance(request, value)
         if not is_same and (request.resumes or request.instance_id == value.previous_instance_id):
@@ -141,7 +141,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         if entity.current is not None:
             probe("transactions.init.aborted_open")
             value, records = self._end(entity, value, "abort", "producer" if is_same else "instance", following)
-        value = value._replace(producer=following, timeout_ms=timeout_ms, used_ms=wall_ms)
+        value = value._replace(producer=following, timeout_ms=timeout_ms, used_ms=wall_ms, principal=request.principal)
         if following.producer_id != before.producer_id:
             value = value._replace(first_epoch=0)
         if not is_same:
@@ -174,6 +174,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             TransactionAborted: the id was forgotten, because nobody used it; its producer can begin again.
             ConcurrentTransactions: the one before it is still being ended.
             InvalidRequest: there are too many participants.
+            LimitExceeded: the user's share of the pool is used up.
             LogClusterError: it is not the current transaction, see `_refusal`.
         """
         producer = entity.newest(transaction)
@@ -202,6 +203,8 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
                 f"the transaction would include {count} partitions, groups and queues, but the limit is {count_max}",
                 hint="commit or abort the transaction, and start a new one",
             )
+        if self.pool is not None:
+            self.pool.check(value.principal, after.size_bytes - entity.memory_bytes)
         return Result(
             records=(OpenRecord(entity.name, after),),
             response=producer.number,

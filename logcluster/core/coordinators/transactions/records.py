@@ -66,6 +66,7 @@ class IdValue(NamedTuple):
     timeout_ms: int
     used_ms: int
     last: EndedTransaction | None
+    principal: str = ""
 
 
 class OpenValue(NamedTuple):
@@ -91,6 +92,11 @@ class OpenValue(NamedTuple):
     def participant_count(self) -> int:
         """How many have to be told how it ends."""
         return len(self.partitions) + len(self.groups) + len(self.queues)
+
+    @property
+    def size_bytes(self) -> int:
+        """An estimate of the memory that it takes, together with its transactional id."""
+        return 1_500 + 150 * len(self.partitions) + 400 * (len(self.groups) + len(self.queues))
 
 
 class IdRecord(NamedTuple):

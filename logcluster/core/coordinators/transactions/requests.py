@@ -44,6 +44,7 @@ class InitTransactions(NamedTuple):
     resumes: bool = False
     latest: ProducerKey | None = None
     is_prepared: bool = False
+    principal: str = ""
 
 
 class InitResult(NamedTuple):

@@ -55,6 +55,14 @@ class TransactionalId(Entity[TransactionRecord]):
         return (self.value is not None) + (self.open is not None) + (self.prepared is not None) + content_count
 
     @property
+    def memory_bytes(self) -> int:
+        return 0 if self.open is None else self.open.size_bytes
+
+    @property
+    def owner(self) -> str:
+        return "" if self.value is None else self.value.principal
+
+    @property
     def is_undecided(self) -> bool:
         """Do records wait here for a decision?"""
         return self.prepared is not None and self.prepared.outcome is None

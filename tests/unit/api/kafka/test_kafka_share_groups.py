@@ -25,6 +25,7 @@ from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.core.coordinators.groups.share_groups import ShareGroups
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import PartitionRecord, TopicRecord
+from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
@@ -76,7 +77,7 @@ class World:
             listen=lambda _listener: None,
         )
         self.members = LocalShareMembers(
-            ShareGroups(session_timeout_ms=600_000, members_max=10),
+            ShareGroups(session_timeout_ms=600_000, members_max=10, pool=Pool("groups", 1 << 20)),
             runtime,
             topics=CurrentTopics(lambda: image),
             now_ms=SystemClock().monotonic_ms,

@@ -198,6 +198,7 @@ class ClassicMemberValue(_message.Message):
     PROTOCOLS_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_FIELD_NUMBER: _builtins.int
     JOINED_MS_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
     instance_id: _builtins.str
     client_id: _builtins.str
     client_host: _builtins.str
@@ -205,6 +206,8 @@ class ClassicMemberValue(_message.Message):
     rebalance_timeout_ms: _builtins.int
     assignment: _builtins.bytes
     joined_ms: _builtins.int
+    principal: _builtins.str
+    """The user whose share of the pool it takes. Older brokers ignore it."""
     @_builtins.property
     def protocols(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClassicProtocol]: ...
     def __init__(
@@ -218,10 +221,11 @@ class ClassicMemberValue(_message.Message):
         protocols: _abc.Iterable[Global___ClassicProtocol] | None = ...,
         assignment: _builtins.bytes = ...,
         joined_ms: _builtins.int = ...,
+        principal: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "client_host", b"client_host", "client_id", b"client_id", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "protocols", b"protocols", "rebalance_timeout_ms", b"rebalance_timeout_ms", "session_timeout_ms", b"session_timeout_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "client_host", b"client_host", "client_id", b"client_id", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "principal", b"principal", "protocols", b"protocols", "rebalance_timeout_ms", b"rebalance_timeout_ms", "session_timeout_ms", b"session_timeout_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

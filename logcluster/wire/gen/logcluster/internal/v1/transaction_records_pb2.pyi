@@ -38,6 +38,7 @@ class TransactionalIdValue(_message.Message):
     USED_MS_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
     """The producer ID and epoch of the open or next transaction."""
     producer_epoch: _builtins.int
@@ -50,6 +51,8 @@ class TransactionalIdValue(_message.Message):
     """Unix time in milliseconds."""
     number: _builtins.int
     """Distinguishes transactions with the same producer epoch."""
+    principal: _builtins.str
+    """The user whose share of the pool it takes. Older brokers ignore it."""
     @_builtins.property
     def last(self) -> Global___EndedTransaction:
         """Absent if no transaction has ended yet."""
@@ -66,10 +69,11 @@ class TransactionalIdValue(_message.Message):
         used_ms: _builtins.int = ...,
         last: Global___EndedTransaction | None = ...,
         number: _builtins.int = ...,
+        principal: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["last", b"last"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_epoch", b"first_epoch", "instance_id", b"instance_id", "last", b"last", "number", b"number", "previous_instance_id", b"previous_instance_id", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "timeout_ms", b"timeout_ms", "used_ms", b"used_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_epoch", b"first_epoch", "instance_id", b"instance_id", "last", b"last", "number", b"number", "previous_instance_id", b"previous_instance_id", "principal", b"principal", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "timeout_ms", b"timeout_ms", "used_ms", b"used_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
