@@ -10,6 +10,9 @@ EXPIRES_AT_HEADER: Final = "logcluster.expires_at_ms"
 LETTER_HEADERS: Final = "dlq."
 """How the names of headers begin that say where a dead letter comes from and what happened to it."""
 
+RESERVED_PREFIXES: Final = ("amqp.", "sqs.", "mqtt.", "logcluster.", LETTER_HEADERS)
+"""Listeners escape the names that their clients choose if they start with one of these."""
+
 REPEAT_HEADER: Final = "logcluster.repeat"
 """Marks a dead letter that its target may already have. The value is `1`."""
 

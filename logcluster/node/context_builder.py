@@ -22,6 +22,8 @@ from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
+from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.core.mqtt.topics import TopicMap
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -84,7 +86,7 @@ class ContextBuilder:
         config, clock, disk = environment.config, environment.clock, environment.disk
         rights = _known_rights(environment, broker.loader, self._quorum)
         security.watch(rights)
-        access = security.access(rights)
+        access = self._access(rights)
         pools = Pools(clock, config.pools, has_shares=lambda: not broker.loader.image.rights.is_open)
         environment.settings.watch(lambda current: current.pools, pools.resize)
         hosted, link = HostedReplicas(broker.replicas, clock), TransactionLink(components)
@@ -161,6 +163,17 @@ class ContextBuilder:
             forwarder=self._forwarder(produce),
             add_to_transaction=link,
         )
+
+    def _access(self, rights: Callable[[], RightsImage | None]) -> Access:
+        access, settings = self._security.access(rights), self._environment.settings
+
+        def follow_mqtt(_section: object = None) -> None:
+            section = settings.current.mqtt
+            access.mqtt_topics = frozenset(TopicMap.parse(section.default_topic, section.topics).topics)
+
+        follow_mqtt()
+        settings.watch(lambda current: current.mqtt, follow_mqtt)
+        return access
 
     def _status(self, facts: Callable[[], NodeFacts]) -> NodeStatus:
         config = self._environment.config

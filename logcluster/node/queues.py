@@ -80,6 +80,7 @@ class Queues(Component):
                 ids=context.producer_ids,
                 controller=context.controller_client,
                 metadata=context.loader,
+                access=context.access,
             ),
             add_to_transaction=context.add_to_transaction,
             idle_ms_max=groups.offsets_retention_ms,

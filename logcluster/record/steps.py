@@ -144,6 +144,10 @@ class BatchRecords:
         """Whether the records were compressed as several streams."""
         return isinstance(self._buffer, Concatenated)
 
+    def contains_any(self, markers: Iterable[bytes]) -> bool:
+        """Whether the uncompressed bytes contain one of these."""
+        return any(marker in self._buffer for marker in markers)
+
     def as_one_stream(self) -> bytes:
         """The compressed batch with its records compressed again, as a single stream."""
         return seal(self.header, compress(self.header.codec, self._buffer))

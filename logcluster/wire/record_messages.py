@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from logcluster.record.header_filter import HeaderFilter
 from logcluster.wire.gen.logcluster.v1 import record_pb2
 
 
@@ -37,3 +38,12 @@ def record_parts(record: record_pb2.Record) -> tuple[bytes | None, bytes | None,
         record.value if record.HasField("value") else None,
         [(header.key, header.value if header.HasField("value") else None) for header in record.headers],
     )
+
+
+def filter_headers(record: record_pb2.Record, header_filter: HeaderFilter) -> None:
+    """Apply a filter in place."""
+    key, _, headers = record_parts(record)
+    if (kept := header_filter.apply(key, headers)) != headers:
+        del record.headers[:]
+        for name, value in kept:
+            record.headers.add(key=name, value=value)

@@ -8,6 +8,7 @@ import grpc
 
 from logcluster.broker.coordinators.internal_topic import Metadata
 from logcluster.broker.metadata.controller_client import ControllerClient
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin.forwarding import send
 from logcluster.broker.requests.admin.operation import AdminResult
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
@@ -55,8 +56,9 @@ class DeadLetterTopics:
     """Finds, creates and writes to the dead-letter topics of one broker's queues."""
 
     def __init__(
-        self, *, sender: Sender, ids: NewProducerIds, controller: ControllerClient, metadata: Metadata
+        self, *, sender: Sender, ids: NewProducerIds, controller: ControllerClient, metadata: Metadata, access: Access
     ) -> None:
+        self.access = access
         self.sender = sender
         self.ids = ids
         self._controller = controller

@@ -19,6 +19,7 @@ from logcluster.broker.queues.window import Portion
 from logcluster.core.metadata.group_config import dead_letter_topic
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model import limits
+from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import (
     InvalidProducerEpoch,
     LogClusterError,
@@ -33,6 +34,7 @@ from logcluster.record.builder import Record, build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.expiry import expiry_of
+from logcluster.record.header_filter import HeaderFilter
 from logcluster.record.queue_records import decode_joined
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.clock import Clock
@@ -238,7 +240,7 @@ class DeadLetterCopier:
             return [offset for offset, _ in sizes[:count]]
         offset = sizes[0][0]
         try:
-            letters = await self._letters([states[offset]])
+            letters = await self._letters([states[offset]], target.topic)
             batch = await self._disk.run(lambda: build_batch(letters, compression=Compression.LZ4, is_copy=True))
             if len(batch) > target.size_bytes_max:
                 raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=target.size_bytes_max)
@@ -278,7 +280,7 @@ class DeadLetterCopier:
         """Send the batch, be it for the first time or not; its records are finished by that."""
         await self._keep()
         failpoint("queue.dead_letters.stored")
-        letters = await self._letters(self._core.copying())
+        letters = await self._letters(self._core.copying(), batch.topic)
         data = await self._disk.run(
             lambda: build_batch(
                 letters,
@@ -318,14 +320,23 @@ class DeadLetterCopier:
             self._core.begin_archiving(replace(new, offsets=batch.offsets))
             self._on_change()
 
-    async def _letters(self, states: Sequence[QueueRecordState]) -> list[Record]:
+    async def _letters(self, states: Sequence[QueueRecordState], target: str) -> list[Record]:
         """As many letters as there are states: one whose record is deleted meanwhile has its history alone."""
         found = await self._reader.decode_each([state.offset for state in states], _decode)
         wall_ms = stamp_ms(self._clock)
-        return [self._letter(state, found.get(state.offset), wall_ms) for state in states]
+        # Only a redrive policy passes vouched headers on. In any other source, the writers have chosen them.
+        is_policy = self._queue.group == self._topic and all(
+            one.startswith(TOPIC_PREFIX) for one in (self._topic, target)
+        )
+        header_filter = None if is_policy else self._topics.access.header_filter(None, target)
+        return [self._letter(state, found.get(state.offset), wall_ms, header_filter) for state in states]
 
-    def _letter(self, state: QueueRecordState, record: DecodedRecord | None, wall_ms: int) -> Record:
+    def _letter(
+        self, state: QueueRecordState, record: DecodedRecord | None, wall_ms: int, header_filter: HeaderFilter | None
+    ) -> Record:
         headers = [] if record is None else record.headers
+        if record is not None and header_filter is not None:
+            headers = header_filter.apply(record.key, headers)
         history = LetterHistory(
             topic=self._topic,
             partition=self._queue.partition,

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from enum import IntEnum, auto
+from functools import partial
 from sys import getsizeof
 from typing import Final, TypeVar
 
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Authorizer, Decision, Question
+from logcluster.core.rights.vouched_headers import UNKNOWN_WRITER, Writer, header_filter
 from logcluster.model.abbreviation import NAME_LENGTH_MAX
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.denials import DENIAL_TYPES, denial, grant_hint, lacks, mqtt_denial
@@ -28,6 +31,7 @@ from logcluster.model.errors import (
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.names import INTERNAL_TOPIC_HINT
 from logcluster.model.rights import CLUSTER_NAME, OPERATIONS_OF, AclOperation, ResourceType
+from logcluster.record.header_filter import HeaderFilter
 
 Answer = TypeVar("Answer")
 
@@ -158,6 +162,8 @@ class Access:
         self._decisions: dict[tuple[Caller, Operation, str], bool] = {}
         self._mqtt_decisions: dict[tuple[Caller, Operation, str], bool] = {}
         self._mqtt_decision_bytes = 0
+        self.mqtt_topics: frozenset[str] = frozenset()
+        """The topics that store MQTT messages. Set by the node."""
 
     def check(self, caller: Caller, operation: Operation, name: str = "") -> None:
         """Return if the caller may do it.
@@ -195,6 +201,21 @@ class Access:
             self._check_without_metadata(caller, operation)
             return True
         return not (operation in _NEVER_INTERNAL and is_internal(name)) and self._is_allowed(caller, operation, name)
+
+    def header_filter(self, caller: Caller | None, topic: str) -> HeaderFilter | None:
+        """Return the filter for records whose headers the caller has chosen, or None if they need none.
+
+        Args:
+            caller: None for a copy of a record whose writer is unknown.
+        """
+        if not topic.startswith(NAMED_QUEUE_PREFIXES) and topic not in self.mqtt_topics:
+            return None
+        if (caller is not None and caller.is_node) or (self._is_known() and self._authorizer.is_open):
+            return None
+        writer = UNKNOWN_WRITER
+        if caller is not None:
+            writer = Writer(caller.principal.encode(), partial(self.may, caller, Operation.WRITE_TOPIC))
+        return header_filter(topic, writer, self.mqtt_topics)
 
     def audit_refusal(self, caller: Caller, operation: str, name: str) -> None:
         """Report a denial to the audit log. `check` does so itself."""

@@ -25,6 +25,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, NotEnoughReplicas
 from logcluster.model.limits import KIB
 from logcluster.record.header import NewBatch
+from logcluster.record.header_filter import HeaderFilter
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import LoopBudget
@@ -70,7 +71,7 @@ Member = tuple[Call, Any]
 class Place:
     """The destination of one caller's batches for one partition in one turn, and the state that they share."""
 
-    __slots__ = ("caller", "is_new", "leadership", "partition", "waiting", "watches_keys")
+    __slots__ = ("caller", "header_filter", "is_new", "leadership", "partition", "waiting", "watches_keys")
 
     def __init__(self, caller: Caller, partition: Partition, waiting: list[Waiting]) -> None:
         self.caller = caller
@@ -80,6 +81,7 @@ class Place:
         self.is_new = _is_new(partition)
         """Its log has no files yet: whoever puts the first batch here says that it costs `NEW_LOG_COST`."""
         self.watches_keys = partition.replica.config.is_compacted
+        self.header_filter: HeaderFilter | None = None
         self.waiting = waiting
         """Add what may be appended; each counts in its call."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -21,6 +21,7 @@ from logcluster.model.probes import probe
 from logcluster.model.steps import Steps
 from logcluster.record.batch import validate_batch
 from logcluster.record.header import BatchHeader
+from logcluster.record.header_filter import HeaderFilter, filter_in_steps, with_records
 from logcluster.record.steps import BatchRecords, KeyWatch, check_at_once, check_in_steps, decompression_cost
 from logcluster.record.timestamps import RecordTimes, times_in_header
 from logcluster.runtime.disk import DiskExecutor
@@ -209,6 +210,13 @@ class BatchChecks:
         return outcome if isinstance(outcome, CheckedBatch) else await outcome()
 
     async def _check_large(self, batch: bytes, header: BatchHeader, keys: KeyWatch | None) -> CheckedBatch:
+        return await self._decompressed(
+            batch, header, lambda records: self._finish(batch, records, check_in_steps(records, keys), keys)
+        )
+
+    async def _decompressed(
+        self, batch: bytes, header: BatchHeader, use: Callable[[BatchRecords], Awaitable[CheckedBatch]]
+    ) -> CheckedBatch:
         if header.record_count <= LARGE_RECORD_COUNT_MAX:
             async with self._large:
                 try:
@@ -218,11 +226,11 @@ class BatchChecks:
                 except MessageTooLarge:
                     pass
                 else:
-                    return await self._finish(batch, records, check_in_steps(records, keys), keys)
+                    return await use(records)
         probe("produce.huge_batch_checked")
         async with self._huge:
             records = await self._disk.run(lambda: BatchRecords(batch, header))
-            return await self._finish(batch, records, check_in_steps(records, keys), keys)
+            return await use(records)
 
     async def _finish(
         self, batch: bytes, records: BatchRecords, steps: Steps[None], keys: KeyWatch | None
@@ -235,6 +243,38 @@ class BatchChecks:
         # Many consumers read only the first stream of a batch (docs/adr/0030).
         batch = await self._disk.run(records.as_one_stream)
         return CheckedBatch(batch, validate_batch(batch, size_bytes_max=BATCH_SIZE_BYTES_MAX), records.times, keys)
+
+    def filtered(self, outcome: CheckedBatch | Prepare, header_filter: HeaderFilter) -> CheckedBatch | Prepare:
+        """Add the filtering of headers to a check, whether or not records are validated."""
+        if isinstance(outcome, CheckedBatch) and self._is_unaffected(outcome, header_filter):
+            return outcome
+
+        async def prepare() -> CheckedBatch:
+            checked = outcome if isinstance(outcome, CheckedBatch) else await outcome()
+            rewrite = partial(self._rewrite, checked, header_filter)
+            return await self._decompressed(checked.batch, checked.header, rewrite)
+
+        return prepare
+
+    def _is_unaffected(self, checked: CheckedBatch, header_filter: HeaderFilter) -> bool:
+        size_bytes = DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX
+        try:
+            records = BatchRecords(checked.batch, checked.header, size_bytes_max=size_bytes)
+            size_bytes = records.size_bytes
+            return not records.contains_any(header_filter.markers)
+        except MessageTooLarge:
+            return False
+        finally:
+            self.turns.spend(decompression_cost(checked.header.codec, size_bytes))
+
+    async def _rewrite(self, checked: CheckedBatch, header_filter: HeaderFilter, records: BatchRecords) -> CheckedBatch:
+        if not records.contains_any(header_filter.markers):
+            return checked
+        changed = await run_in_turns(filter_in_steps(records, header_filter), self.turns)
+        if changed is None:
+            return checked
+        batch = await self._disk.run(partial(with_records, checked.header, changed))
+        return checked._replace(batch=batch, header=validate_batch(batch, size_bytes_max=BATCH_SIZE_BYTES_MAX))
 
     async def close(self) -> None:
         """End what is under way; nobody is called any more."""

@@ -18,6 +18,7 @@ from logcluster.model.limits import LEASE_MS_MAX, LEASE_WAIT_MS_MAX, LEASED_AT_O
 from logcluster.model.names import check_group_id
 from logcluster.model.queues import LeaseOutcome
 from logcluster.model.routing.messages import Message
+from logcluster.record.header_filter import HeaderFilter
 from logcluster.wire.gen.logcluster.v1 import leases_pb2 as pb
 from logcluster.wire.record_messages import record_parts
 
@@ -108,7 +109,8 @@ class LeaseRequests:
         _check_range("the number of headers", header_count, 0, APPENDED_HEADERS_MAX)
         self._storage.check(topic.name)
         self._quotas.producing(caller)
-        messages = [_message(item) for item in request.records]
+        header_filter = self._access.header_filter(caller, topic.name)
+        messages = [_message(item, header_filter) for item in request.records]
         if not messages:
             return []
         stored = await self._leases.append_once(topic.name, topic.topic_id, request.partition, messages)
@@ -131,12 +133,16 @@ class LeaseRequests:
         return topic
 
 
-def _message(item: pb.IdentifiedRecord) -> Message:
+def _message(item: pb.IdentifiedRecord, header_filter: HeaderFilter | None) -> Message:
     (key, value, headers), message_id = record_parts(item.record), item.message_id.encode()
     _check_range("the size of a message ID in bytes", len(message_id), 1, MESSAGE_ID_SIZE_BYTES_MAX)
     if value is None:
         raise InvalidRecord("a record with a message ID must have a value", hint="send tombstones without an ID")
     others = [header for header in headers if header[0] != MESSAGE_ID_HEADER]
+    if header_filter is not None:
+        if not header_filter.apply(key, [(MESSAGE_ID_HEADER, message_id)]):
+            raise InvalidRecord("the message ID is reserved for move tasks", hint="choose another ID")
+        others = header_filter.apply(key, others)
     return Message(key, value, [*others, (MESSAGE_ID_HEADER, message_id)])
 
 

@@ -49,6 +49,7 @@ from logcluster.record.batch import BatchHeader, validate_batch
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.record.header import TRANSACTIONAL_FLAG
+from logcluster.record.header_filter import HeaderFilter
 from logcluster.record.steps import KeyWatch
 from logcluster.record.timestamps import times_in_header
 from logcluster.runtime.clock import Clock
@@ -270,6 +271,8 @@ class ProduceHandler:
             producer = batch.producer()
             producer_id = producer.producer_id
             outcome = self._check_records(batch, producer, leadership.replica, is_small=is_small)
+        if place.header_filter is not None:
+            outcome = self._filtered(outcome, place.header_filter, leadership.replica)
         if isinstance(outcome, CheckedBatch):
             if place.is_new:
                 place.is_new = False
@@ -288,7 +291,18 @@ class ProduceHandler:
             self._storage.check(item.topic, has_waited=caller.is_node or is_token(transactional_id))
         partition = find_partition(self._partitions, item)
         partition.require_leader()
-        return self._appends.open_place(caller, item, partition)
+        place = self._appends.open_place(caller, item, partition)
+        place.header_filter = self._access.header_filter(caller, item.topic)
+        return place
+
+    def _filtered(
+        self, outcome: CheckedBatch | Prepare, header_filter: HeaderFilter, replica: Replica
+    ) -> CheckedBatch | Prepare:
+        if isinstance(outcome, CheckedBatch):
+            with contextlib.suppress(InvalidProducerEpoch, OutOfOrderSequenceNumber):
+                if replica.holds(outcome.header):  # a retry is not appended, and must not be refused (P9)
+                    return outcome
+        return self._checks.filtered(outcome, header_filter)
 
     def _take_transactional(
         self,
@@ -303,6 +317,8 @@ class ProduceHandler:
         check_transactional(header, call.transactional_id, acks_all=call.acks_all)
         self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
         outcome = self._check(batch, header, partition.replica, watch_keys(partition.replica), is_new=True)
+        if (header_filter := self._access.header_filter(call.caller, partition.replica.topic)) is not None:
+            outcome = self._filtered(outcome, header_filter, partition.replica)
         if isinstance(outcome, CheckedBatch) and not self._joiner.must_wait(partition, header, call.transactional_id):
             self._append_now(partition, outcome, call, part, leader_epoch)
             return

@@ -19,6 +19,7 @@ from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed
 from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as pb
+from logcluster.wire.record_messages import filter_headers
 
 __all__ = ["NEXT_TIMES_COUNT", "RecurringRequests", "ScheduleState"]
 
@@ -47,6 +48,8 @@ class RecurringRequests:
     ) -> ScheduleState:
         """Create or replace a schedule. Only a change counts against quotas. Cancellation: it may be made."""
         self._access.check(caller, Operation.WRITE_TOPIC, request.topic)
+        if (header_filter := self._access.header_filter(caller, request.topic)) is not None:
+            filter_headers(request.record, header_filter)
 
         def admit(replaced_topic: str | None) -> None:
             if replaced_topic is not None:

@@ -15,6 +15,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError, ScheduleNotFound
 from logcluster.model.limits import SCHEDULES_PER_REQUEST_MAX
 from logcluster.wire.gen.logcluster.v1 import record_pb2
+from logcluster.wire.record_messages import filter_headers
 
 __all__ = ["NamedPartition", "ScheduleHost", "ScheduleRequests"]
 
@@ -102,6 +103,9 @@ class ScheduleRequests:
         self._storage.check(partition.topic)
         self._quotas.producing(caller)
         schedules = [(_key(item), item.record) for item in records]
+        if (header_filter := self._access.header_filter(caller, partition.topic)) is not None:
+            for _, record in schedules:
+                filter_headers(record, header_filter)
         await self._host.schedule(partition, schedules, timeout_ms=timeout_ms)
         await self._quotas.hold(self._quotas.produced(caller, size_bytes), time_remaining_s())
 

@@ -24,7 +24,7 @@ from logcluster.model.routing.messages import Message
 from logcluster.record.expiry import expiry_header
 
 EXCHANGE_HEADER: Final = "amqp.exchange"
-"""Absent for the default exchange."""
+"""Absent for the default exchange. Without a value, the queue's name also replaces the routing key."""
 PROPERTIES_HEADER: Final = "amqp.properties"
 BCC_HEADER: Final = "amqp.bcc"
 """The encoded `BCC` header. Consumers do not receive it, but dead letters are routed by it."""
@@ -160,6 +160,7 @@ def to_delivery(message: Message, queue_name: str) -> Content:
             properties = value
         elif name == EXCHANGE_HEADER:
             exchange = value or b""
+            key = queue_name.encode() if value is None else message.key
     key = key or b""
     # Any producer can write these headers, and a consumer that cannot decode a message would fail on it forever.
     if properties is not None and len(key) <= SHORT_STRING_BYTES_MAX and len(exchange) <= SHORT_STRING_BYTES_MAX:

@@ -15,7 +15,13 @@ from typing import Final, NamedTuple, TypeAlias
 from logcluster.core.cloud.xml import is_allowed
 from logcluster.model.cloud.messages import MessageAttribute, NewMessage
 from logcluster.model.cloud.queues import PRIORITY_DEFAULT, TOPIC_PREFIX, CloudAttributes, mirrored
-from logcluster.model.header_names import LETTER_HEADERS, MESSAGE_ID_HEADER, NOT_BEFORE_HEADER, PRIORITY_HEADER
+from logcluster.model.header_names import (
+    LETTER_HEADERS,
+    MESSAGE_ID_HEADER,
+    NOT_BEFORE_HEADER,
+    PRIORITY_HEADER,
+    RESERVED_PREFIXES,
+)
 from logcluster.model.routing.messages import Message
 from logcluster.record.priority import priority_header, priority_of
 
@@ -71,7 +77,7 @@ def record_of(
     if sender:
         headers.append((SENDER_HEADER, sender.encode()))
     for name, data_type, value in message.attributes:
-        headers.append((ESCAPE_PREFIX + name if name.startswith(_RESERVED_PREFIXES) else name, value))
+        headers.append((ESCAPE_PREFIX + name if name.startswith(RESERVED_PREFIXES) else name, value))
         if data_type != "String":
             headers.append((TYPE_PREFIX + name, data_type.encode()))
     if delay_s := queue.delay_s if message.delay_s is None else message.delay_s:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
-from logcluster.model.header_names import EXPIRES_AT_HEADER
+from logcluster.model.header_names import EXPIRES_AT_HEADER, RESERVED_PREFIXES
 from logcluster.record.varint import encode_varint
 
 Headers: TypeAlias = list[tuple[str, bytes | None]]
@@ -105,7 +105,7 @@ def record_headers(publication: Publication, client_id: bytes) -> Headers:
             if value is not None:
                 headers.append((name, value if isinstance(value, bytes) else str(value).encode()))
         for name, text in properties.user:
-            headers.append((ESCAPE_PREFIX + name if name.startswith(_RESERVED) else name, text.encode()))
+            headers.append((ESCAPE_PREFIX + name if name.startswith(RESERVED_PREFIXES) else name, text.encode()))
     return headers
 
 

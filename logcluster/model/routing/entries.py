@@ -49,6 +49,12 @@ def resource_name(virtual_host: str, name: str) -> str:
         prefix = "amqp."
     else:
         prefix = f"amqp-{_encoded(virtual_host, _NOT_IN_HOST_PREFIXES, _HOST_PREFIX_LENGTH_MAX)}."
+    return sibling_resource_name(prefix, name)
+
+
+def sibling_resource_name(resource: str, name: str) -> str:
+    """Return the `resource_name` of a name in the virtual host of another resource."""
+    prefix = resource[: resource.index(".") + 1]
     return prefix + _encoded(name, _NOT_IN_TOPIC_NAMES, TOPIC_NAME_LENGTH_MAX - len(prefix))
 
 

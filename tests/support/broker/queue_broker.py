@@ -18,6 +18,7 @@ from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.responses import AcquiredPart, Limits, ResponseBuilder
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import EMPTY, MetadataImage
@@ -116,6 +117,7 @@ class Letters:
 
     def __init__(self, clock: SimulatedClock) -> None:
         self.sender = self.ids = self
+        self.access = Access()
         self._clock = clock
         self._taken = 100
         self.failures: list[LogClusterError] = []

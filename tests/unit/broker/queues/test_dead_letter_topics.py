@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
+from logcluster.broker.requests.access import Access
 from logcluster.core.controller.requests import TopicResult
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import ConfigRecord, PartitionRecord, TopicRecord
@@ -25,7 +26,7 @@ class Cluster:
         self.error = error
         self.config = config
         self.is_seen = is_seen
-        self.topics = DeadLetterTopics(sender=None, ids=None, controller=self, metadata=self)
+        self.topics = DeadLetterTopics(sender=None, ids=None, controller=self, metadata=self, access=Access())
         if exists:
             self.make()
 

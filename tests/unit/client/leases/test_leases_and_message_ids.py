@@ -83,6 +83,9 @@ class Policy:
     def check(self, *arguments: Any) -> None:
         self._ask(arguments[1] if len(arguments) > 1 else "storage")
 
+    def header_filter(self, caller: Any, topic: str) -> None:
+        return None
+
     def browsing(self, caller: Any) -> None:
         self._ask("browsing")
 
