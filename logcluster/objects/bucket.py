@@ -177,6 +177,11 @@ def is_object_missing(error: FileNotFoundError) -> bool:
     return not any(f"<Code>{code}</Code>" in str(error) for code in _NO_BUCKET_CODES)
 
 
+def is_beyond_end(error: Exception) -> bool:
+    """Whether the object ends before the start of the requested range."""
+    return "416 Range Not Satisfiable" in str(error)
+
+
 def _endpoint(provider: _Provider, given: str | None, environment: Mapping[str, str]) -> str:
     """The URL of the service; empty for the provider's own."""
     endpoint = given or next((environment[name] for name in provider.endpoint_variables if environment.get(name)), "")

@@ -6,12 +6,14 @@ import socket
 from itertools import islice
 
 import pytest
+from support.backup_stores import check_backup_store_contract
 from support.s3 import needs_weed, use_dummy_keys
 from typer.testing import CliRunner
 
 import logcluster.sync
 from chaos.object_store import seaweedfs
 from logcluster.apps.backup import blocking
+from logcluster.apps.backup.stores import open_store
 from logcluster.cli.app import app
 from logcluster.model.errors import BackupRefused
 from logcluster.testing import Cluster
@@ -71,3 +73,8 @@ def test_errors_name_their_cause_and_no_secret(monkeypatch):
     denied = backup("ls", "s3://backups/x")
     for result, text in ((dead, "no valid response"), (missing, "does not exist"), (denied, "denied access (403")):
         assert (result.exit_code, text in result.stderr, "-secret" in result.output) == (5, True, False), result.output
+
+
+async def test_a_bucket_meets_the_contract_of_backup_stores():
+    async with open_store("s3://backups/contract") as store:
+        await check_backup_store_contract(store)

@@ -3,11 +3,13 @@
 import asyncio
 import hashlib
 import json
+import os
 import sys
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from support.backup_stores import check_backup_store_contract
 from typer.testing import CliRunner
 
 from logcluster.apps.backup import BackupFacts, blocking, leases, manifest
@@ -192,3 +194,24 @@ def test_s3_settings_are_checked_before_obstore_is_loaded(monkeypatch, url, endp
     with pytest.raises(InvalidConfig, match=text) as caught:
         S3Store(url, endpoint=endpoint, environment=environment, disk=InlineDisk())
     assert "dummy-secret" not in str(caught.value)
+
+
+async def test_a_folder_meets_the_contract_of_backup_stores(tmp_path):
+    async with open_store(tmp_path / "new" / "root") as store:
+        await check_backup_store_contract(store)
+    modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in tmp_path.rglob("*")}
+    assert modes == {(True, 0o700), (False, 0o600)}
+
+
+async def test_a_folder_syncs_files_before_naming_them_and_then_every_changed_folder(tmp_path, monkeypatch):
+    synced = []
+    monkeypatch.setattr(
+        os, "fsync", lambda fd: synced.append(os.path.relpath(os.readlink(f"/proc/self/fd/{fd}"), tmp_path))
+    )
+    async with open_store(tmp_path / "root") as store:
+        await store.put("a/1", b"x")
+        await store.sync()
+        assert synced == ["root/a/1.part", ".", "root", "root/a"]
+        await store.delete("a/1")
+        await store.sync()
+        assert synced[4:] == ["root/a"]

@@ -93,7 +93,7 @@ async def test_a_backup_repeats_a_slow_upload_itself_unless_the_store_fails(serv
     store = backups(server)
     with pytest.raises(BackupStoreFailed, match="403 AccessDenied"):
         await store.put("a", bytes(100_000))
-    assert store._writer._uplink.limit_s == LIMIT_S
+    assert store._objects._writer._uplink.limit_s == LIMIT_S
 
 
 async def test_a_backup_does_not_take_a_missing_bucket_for_a_missing_file(server):

@@ -1,4 +1,8 @@
-"""A backup store in a folder. Only the owner can read what it creates, because backups hold password verifiers."""
+"""A backup store in a folder. Only the owner can read what it creates, because backups hold password verifiers.
+
+Unlike the folder of tiered storage, it creates its root, waits for a slow disk, changes nothing when it lists, and
+makes deletions durable.
+"""
 
 from __future__ import annotations
 
