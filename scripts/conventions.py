@@ -194,6 +194,20 @@ LOG_READS: Final = {"offset_for_timestamp", "newest_timestamp", "may_concern", "
 DIRECT_OUTPUT: Final = re.compile(r"typer\.s?echo\(|(?<![\w.])print\(|sys\.std(out|err)\.write\(")
 LOCAL_ONLY: Final = ("cli/dev", "devcluster/", "cli/root.py")
 ACCEPTED: Final = re.compile(r"(?i)\baccepts? (?:the|several|queue) \w+|(?:is|are) (?:still )?accepted")
+ERROR_NAME: Final = r"[\w.]*(error|failure|refusal|cause|exception)_*"
+ERROR_TEXT: Final = re.compile(
+    rf"({ERROR_NAME}\.(message|strerror|details\(\)|args\[0\])|(str|repr|safe_text)\({ERROR_NAME}\))"
+    r"(\.lower\(\)| or '')?"
+)
+TEXT_READERS: Final = {
+    "api/cloud/sqs/codecs.py": "msgspec",
+    "apps/apply/toml_reader.py": "tomllib",
+    "client/legacy.py": "asyncio and older brokers",
+    "codecs/pydantic_codec.py": "pydantic",
+    "objects/bucket.py": "obstore",
+    "schemas/formats/json_graph.py": "jsonschema-rs",
+}
+"""The modules that may search the messages of other software, which offers nothing better."""
 
 
 def docstrings(file: File) -> Findings:
@@ -310,6 +324,21 @@ def api_terms(file: File) -> Findings:
             yield line, f"{match[0]!r}: records are acknowledged, not accepted"
 
 
+def error_texts(file: File) -> Findings:
+    """Nothing searches the message of an error, so that rewording it cannot change behaviour."""
+    if file.module in TEXT_READERS:
+        return
+    for node in file.nodes:
+        match node:
+            case (
+                ast.Compare(ops=[ast.In() | ast.NotIn()], comparators=[text])
+                | ast.Compare(left=text, ops=[ast.Eq() | ast.NotEq()], comparators=[ast.Constant(value=str())])
+                | ast.Call(func=ast.Attribute(value=text, attr="startswith" | "endswith" | "find"))
+                | ast.Call(func=ast.Attribute(attr="search" | "match" | "fullmatch"), args=[*_, text])
+            ) if ERROR_TEXT.fullmatch(ast.unparse(text)):
+                yield node.lineno, "decide by the type or the facts of an error, not by its message"
+
+
 # All Python files
 
 # Spelled apart, so that this file does not find itself.
@@ -398,7 +427,7 @@ def named_files(file: File) -> Findings:
 
 NOT_PLANTED: Final = r"(?!tests/unit/test_conventions\.py)"
 RULES: Final[dict[str, tuple[Callable[[File], Findings], ...]]] = {
-    r"logcluster/.*\.py": (docstrings, adapters, loggers, events, log_reads, output, advice, api_terms),
+    r"logcluster/.*\.py": (docstrings, adapters, loggers, events, log_reads, output, advice, api_terms, error_texts),
     NOT_PLANTED + r".*\.py": (unfinished,),
     r"tests/.*\.py": (separate_tests,),
     r".*\.md": (links,),

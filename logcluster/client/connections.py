@@ -21,6 +21,9 @@ from logcluster.client.retry import RetryPolicy, retry
 from logcluster.client.sending import produce_requests
 from logcluster.client.unreachable import unreachable
 from logcluster.model.backoff import Backoff
+from logcluster.model.error_reasons import (
+    CONNECTION_REFUSED,
+)
 from logcluster.model.errors import (
     BrokerNotAvailable,
     LogClusterError,
@@ -327,7 +330,7 @@ class Connections:
         if self._diagnose is None:
             return None
         # Who does not listen, or hangs, has nothing more to tell.
-        if all(isinstance(failure, RequestTimedOut) or "refused" in failure.message for failure in failures):
+        if all(isinstance(one, RequestTimedOut) or one.facts.get("reason") == CONNECTION_REFUSED for one in failures):
             return None
         for endpoint in self._bootstrap:
             trouble = await self._diagnose(endpoint)

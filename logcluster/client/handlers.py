@@ -7,17 +7,15 @@ only after the first call; from then on it is called on the event loop.
 from __future__ import annotations
 
 import asyncio
-import dis
 import inspect
 import logging
 from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from functools import partial
-from itertools import pairwise
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Final, Generic, Protocol, TypeVar
 
-from logcluster.client.error_text import safe_text
+from logcluster.client import legacy
 from logcluster.client.handler_threads import calling_runner, run_handler
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord
@@ -30,7 +28,6 @@ Record = TypeVar("Record", bound=ConsumerRecord)
 CONCURRENCY_MAX: Final = 10_000
 THREAD_GRACE_MS: Final = 5_000
 """How long `process` waits for handler threads when it ends with an error or is cancelled."""
-_NO_LOOP_TEXTS: Final = ("no running event loop", "There is no current event loop")
 _HINT: Final = "pass a function that takes one record: `def handle(record)` or `async def handle(record)`"
 
 
@@ -118,28 +115,19 @@ class HandlerRunner(Generic[Record]):
         call = self._threads.submit(partial(copy_context().run, run_handler, self, partial(self._function, argument)))
         await self._wait_for(call)
         error = call.exception()
-        if type(error) is RuntimeError and safe_text(error).startswith(_NO_LOOP_TEXTS):
-            if self._has_blocked or _returns_only_none(self._function):
+        if legacy.needs_event_loop(error):
+            if self._has_blocked or legacy.returns_only_none(_underlying(self._function)):
                 error.add_note(
                     "a plain function runs in a thread, which has no event loop: define the handler with `async def`"
                 )
                 raise misuse(error)
-            return self._call_on_loop(record)
+            is_first, self._is_on_loop = not self._is_on_loop, True
+            return legacy.call_again(self._function, record, is_first=is_first)
         result = call.result()
         if inspect.isawaitable(result):
             self._is_on_loop = not self._has_blocked
         else:
             self._has_blocked = True
-        return result
-
-    def _call_on_loop(self, record: Record) -> object:
-        """Call a function that needs the event loop, such as `lambda record: asyncio.gather(...)`."""
-        is_first, self._is_on_loop = not self._is_on_loop, True
-        result = self._function(record)
-        if is_first and not inspect.isawaitable(result):
-            logger.warning(
-                "the handler needs the event loop, so it was called again on the loop: define it with `async def`"
-            )
         return result
 
     async def _wait_for(self, call: asyncio.Future[object]) -> None:
@@ -213,18 +201,6 @@ def _underlying(function: Callable[..., object]) -> object:
     if inspect.isroutine(function) or inspect.iscoroutinefunction(function):
         return function
     return type(function).__call__
-
-
-def _returns_only_none(function: Callable[..., object]) -> bool:
-    """Whether a function certainly returns no awaitable, so that it is not called again on the event loop."""
-    code = getattr(_underlying(function), "__code__", None)
-    if code is None:
-        return False
-    for previous, current in pairwise(dis.get_instructions(code)):
-        is_constant = previous.opname == "LOAD_CONST" and previous.argval is None and not current.is_jump_target
-        if current.opname == "RETURN_VALUE" and not is_constant:
-            return False
-    return True
 
 
 def _discard(value: Awaitable[object] | object) -> None:

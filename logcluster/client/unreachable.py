@@ -5,7 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, UnsupportedVersion
+from logcluster.model.error_reasons import (
+    CONNECTION_CLOSED,
+    CONNECTION_REFUSED,
+    CONNECTION_TIMED_OUT,
+)
+from logcluster.model.errors import (
+    BrokerNotAvailable,
+    Disconnected,
+    LogClusterError,
+    RequestTimedOut,
+    UnsupportedVersion,
+)
 from logcluster.model.ids import Endpoint
 
 _REFUSED: Final = "connection refused"
@@ -32,12 +43,12 @@ def unreachable(failures: Mapping[Endpoint, Sequence[LogClusterError]]) -> Broke
 
 
 def _reason(errors: Sequence[LogClusterError]) -> str:
-    text = " ".join(error.message for error in errors).lower()
-    if "refused" in text:
+    reasons = [error.facts.get("reason") for error in errors]
+    if CONNECTION_REFUSED in reasons:
         return _REFUSED
-    if any(word in text for word in ("closed", "reset", "http/2")):
+    if CONNECTION_CLOSED in reasons:
         return _CLOSED
-    if not errors or any(word in text for word in ("timed out", "timeout", "in time")):
+    if CONNECTION_TIMED_OUT in reasons or all(isinstance(error, RequestTimedOut) for error in errors):
         return _SILENT
     if any(isinstance(error, Disconnected | UnsupportedVersion) for error in errors):
         return _CLOSED

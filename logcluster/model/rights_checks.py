@@ -10,6 +10,9 @@ from typing import Final
 
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
+from logcluster.model.error_reasons import (
+    WRONG_QUOTA_ENTITY,
+)
 from logcluster.model.errors import InvalidRequest, UnacceptableCredential, UnsupportedSaslMechanism
 from logcluster.model.limits import (
     GROUP_ID_BYTES_MAX,
@@ -238,7 +241,7 @@ def check_quota(key: QuotaKey, name: str, value: float | None) -> None:
     else:
         fits, wanted = bool(given) and given <= {"user", "client_id"}, "a user, a client id, or both"
     if not fits:
-        raise InvalidRequest(f"{name} must be set for {wanted}", hint=hint)
+        raise InvalidRequest(f"{name} must be set for {wanted}", hint=hint, reason=WRONG_QUOTA_ENTITY)
     for part in (key.user, key.client_id, key.topic_prefix):
         if part:
             _check_name(part, "the name of the quota entity")

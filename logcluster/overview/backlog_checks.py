@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.model.errors import QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
-from logcluster.overview.cluster_checks import Check, count, names, passed, warned
+from logcluster.overview.cluster_checks import NOT_CHECKED, Check, count, names, passed, warned
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
 from logcluster.overview.text import span_text, stall_name
@@ -160,4 +160,4 @@ QUESTIONS: Final = (
 
 def not_answered(question: Question, problem: str) -> Check:
     """Return the warning for a query that timed out, which may only mean that there is a lot to count."""
-    return warned(question.name, "", f"not checked: {problem}", "run `logcluster doctor --timeout 30`")
+    return warned(question.name, "", f"{NOT_CHECKED}{problem}", "run `logcluster doctor --timeout 30`")

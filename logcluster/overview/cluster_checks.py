@@ -361,13 +361,14 @@ def needs_min_in_sync(topics: Iterable[TopicFacts]) -> list[str]:
     ]
 
 
+NOT_CHECKED: Final = "not checked: "
 FIX_OTHERS_FIRST: Final = "fix the failed checks first"
 """The next step of a check that could not run."""
 
 
 def not_checked(name: str, why: str = "no broker responded") -> Check:
     """A check for which something is missing that another check has already found to fail."""
-    return warned(name, "", f"not checked: {why}", FIX_OTHERS_FIRST)
+    return warned(name, "", f"{NOT_CHECKED}{why}", FIX_OTHERS_FIRST)
 
 
 def names(values: Sequence[str]) -> str:

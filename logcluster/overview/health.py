@@ -9,7 +9,7 @@ from logcluster.model.errors import UnsupportedVersion
 from logcluster.model.sizes import format_size
 from logcluster.overview import backlog_checks, cluster_checks
 from logcluster.overview.balance_checks import balance
-from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
+from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, count, failed, passed, warned
 from logcluster.overview.coordinators import qualify_partial
 from logcluster.overview.refresh import is_denial
 from logcluster.overview.scraped_metrics import TIERING_PROBLEMS
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 DISK_FREE_SHARE_MIN: Final = 0.1
 LOOP_LAG_MS_MAX: Final = 500.0
 """Both as in the alerts of deploy/prometheus/rules.yaml."""
-NOT_CHECKED: Final = "not checked: "
+_NO_CONTROLLER: Final = "no active controller"
 UNHEALTHY_WARNINGS: Final = frozenset(
     {"broker-state", "broker-disk", "broker-event-loop", "broker-tiering", "partitions-under-replicated"}
 )
@@ -78,7 +78,7 @@ def _quorum(before: Snapshot, now: Snapshot) -> list[Check]:
         return [*cluster_checks.quorum(earlier, now.quorum, {}), cluster_checks.voters_apart(now.quorum, facts)]
     error = now.errors.get("quorum")
     if now.controller_id is None:
-        return [failed("quorum-leader", "", "no active controller", _START_VOTERS)]
+        return [failed("quorum-leader", "", _NO_CONTROLLER, _START_VOTERS)]
     if error is not None and not is_denial(error):
         return [failed("quorum-leader", "", f"no leader responded: {error.message}", _START_VOTERS)]
     return [passed("quorum-leader", "", f"node {now.controller_id}")]
@@ -203,5 +203,5 @@ def summary(check: Check, view: View) -> str:
         return f"{count(counts.under_replicated, 'partition')} under-replicated"
     if check.subject:
         return f"{check.subject}: {check.found}"
-    is_clear = check.name.startswith(("queues-", "dead-letters")) or check.found == "no active controller"
+    is_clear = check.name.startswith(("queues-", "dead-letters")) or check.found == _NO_CONTROLLER
     return check.found if is_clear and not check.found.startswith(NOT_CHECKED) else f"{check.name}: {check.found}"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+_WRONG_NAME: Final = "the peer's certificate is not valid for this"
 _MEANINGS: Final = (
     ("wrong version number", "the peer does not use TLS, or supports no TLS version that this side accepts"),
     ("record layer failure", "the peer does not use TLS, or supports no TLS version that this side accepts"),
@@ -18,14 +19,13 @@ _MEANINGS: Final = (
         "alert handshake failure",
         "the peer rejected the handshake: it requires a client certificate, or other cipher suites",
     ),
-    ("hostname mismatch", "the peer's certificate is not valid for this host name"),
-    ("hostname verification", "the peer's certificate is not valid for this host name"),
-    ("ip address mismatch", "the peer's certificate is not valid for this address"),
+    ("hostname mismatch", f"{_WRONG_NAME} host name"),
+    ("hostname verification", f"{_WRONG_NAME} host name"),
+    ("ip address mismatch", f"{_WRONG_NAME} address"),
     ("certificate has expired", "the peer's certificate has expired"),
     ("certificate verify failed", "the peer's certificate is not signed by a trusted CA (ca_file)"),
 )
 """The first that fits; reasons stand before what they are reasons of."""
-_GRPC_SIGNS: Final = ("handshake failed", "verification check failed")
 
 
 def meaning(words: str) -> str:
@@ -37,12 +37,6 @@ def meaning(words: str) -> str:
 
 def advice(explanation: str) -> str | None:
     """Return the hint for a result of `meaning`, or None if the default hint of `TlsHandshakeFailed` fits."""
-    if "certificate is not valid for this" in explanation:
+    if _WRONG_NAME in explanation:
         return "connect with a name that is in the peer's certificate, or reissue the certificate with this host"
     return None
-
-
-def is_handshake_failure(details: str) -> bool:
-    """Whether a grpc channel says by these details that it found its peer, and they could not agree on TLS."""
-    lowered = details.lower()
-    return "failed to connect to all addresses" in lowered and any(sign in lowered for sign in _GRPC_SIGNS)

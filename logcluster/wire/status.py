@@ -16,9 +16,13 @@ from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-unty
 
 from logcluster.model import errors, limits
 from logcluster.model.abbreviation import truncated
+from logcluster.model.error_reasons import (
+    CONNECTION_REFUSED,
+)
 from logcluster.model.errors import LogClusterError
 from logcluster.wire.gen.logcluster.v1 import errors_pb2
-from logcluster.wire.handshakes import advice, is_handshake_failure, meaning
+from logcluster.wire.grpc_details import connect_reason, is_handshake_failure, is_overloaded, is_too_large
+from logcluster.wire.handshakes import advice, meaning
 
 StatusCode = grpc.StatusCode
 DETAILS_KEY: Final = "grpc-status-details-bin"
@@ -51,8 +55,6 @@ STATUS_BY_ERROR: Final[dict[type[LogClusterError], grpc.StatusCode]] = {
 }
 """The nearest class in an error's ancestry decides."""
 
-CONCURRENCY_DETAILS: Final = "Concurrent RPC limit exceeded"
-"""What a grpc server says of a call it refused before any handler saw it."""
 PERMISSION_CODES: Final = frozenset({29, 30, 31, 53, 65})
 """Kafka's numbers for a missing permission on a topic, group, cluster, transactional id, delegation token."""
 AUTHENTICATION_CODES: Final = frozenset({33, 34, 58})
@@ -69,10 +71,10 @@ class CallNotSentError(grpc.aio.AioRpcError):
         details: str | None = None,
         debug_error_string: str | None = None,
         *,
-        connection_refused: bool = False,
+        reason: str | None = None,
     ) -> None:
         super().__init__(code, initial_metadata, trailing_metadata, details, debug_error_string)
-        self.connection_refused = connection_refused
+        self.reason = reason
 
 
 def status_code_of(error: LogClusterError) -> grpc.StatusCode:
@@ -122,7 +124,7 @@ def error_from_rpc(error: grpc.aio.AioRpcError) -> LogClusterError:
     code, details = error.code(), error.details() or error.code().name
     not_sent = isinstance(error, CallNotSentError) or is_connection_refused(error)
     if code is StatusCode.UNAVAILABLE:
-        return _unavailable(details, not_sent=not_sent)
+        return _unavailable(details, _connect_reason(error), not_sent=not_sent)
     if code is StatusCode.DEADLINE_EXCEEDED:
         if not_sent:
             return errors.BrokerNotAvailable(f"the call was not sent in time: {details}", status=code.name)
@@ -130,9 +132,9 @@ def error_from_rpc(error: grpc.aio.AioRpcError) -> LogClusterError:
     if code is StatusCode.RESOURCE_EXHAUSTED:
         if not_sent:
             return errors.MessageTooLarge(details, status=code.name)
-        if CONCURRENCY_DETAILS in details:
+        if is_overloaded(details):
             return errors.Overloaded(details, status=code.name)
-        if "larger than max" in details or "exceeds the limit" in details:
+        if is_too_large(details):
             # Of the request or of the answer; in the second case it was applied. A retry would meet the same end.
             return errors.UnknownServerError(details, status=code.name)
         return errors.Disconnected(details, status=code.name)
@@ -143,24 +145,28 @@ def error_from_rpc(error: grpc.aio.AioRpcError) -> LogClusterError:
     return errors.UnknownServerError(details, status=code.name)
 
 
-def _unavailable(details: str, *, not_sent: bool) -> LogClusterError:
+def _unavailable(details: str, reason: str | None, *, not_sent: bool) -> LogClusterError:
     status = StatusCode.UNAVAILABLE.name
     if is_handshake_failure(details):
         explanation = meaning(details)
         return errors.TlsHandshakeFailed(explanation, hint=advice(explanation), status=status)
-    if not_sent:
-        return errors.BrokerNotAvailable(details, status=status)
-    return errors.Disconnected(details, status=status)
+    error = (errors.BrokerNotAvailable if not_sent else errors.Disconnected)(details, status=status)
+    if reason is not None:
+        error.facts["reason"] = reason
+    return error
 
 
 def is_connection_refused(error: BaseException) -> bool:
     """Whether the call failed because nobody listens at the address; it was then certainly not sent."""
+    return _connect_reason(error) == CONNECTION_REFUSED
+
+
+def _connect_reason(error: BaseException) -> str | None:
     if isinstance(error, CallNotSentError):
-        return error.connection_refused
+        return error.reason
     if isinstance(error, grpc.aio.AioRpcError) and error.code() is StatusCode.UNAVAILABLE:
-        details = error.details() or ""
-        return "failed to connect to all addresses" in details and "Connection refused" in details
-    return False
+        return connect_reason(error.details() or "")
+    return None
 
 
 def error_detail(error: LogClusterError) -> errors_pb2.ErrorDetail:

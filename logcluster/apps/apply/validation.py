@@ -19,6 +19,9 @@ from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.core.rights import scram
 from logcluster.core.rights.quotas import quota_key
 from logcluster.model import rights_checks
+from logcluster.model.error_reasons import (
+    WRONG_QUOTA_ENTITY,
+)
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX, ROLES_PER_USER_MAX
 from logcluster.model.names import check_group_id, check_topic_name, refuse_internal
@@ -123,7 +126,7 @@ class _Validator:
             for key, entry in values.entries_of(node, what).items():
                 if key not in known:
                     hint = _HINTS.get(key) or suggestion(key, known)
-                    if what.startswith("topic") and isinstance(entry.value, Table) and not hint.startswith("did"):
+                    if what.startswith("topic") and isinstance(entry.value, Table) and not values.closest(key, known):
                         hint += '; in TOML, a name with dots needs quotes, as in [topics."orders.eu"]'
                     self._problems.append(Problem(entry.line, f"unknown key {shown(key)} in {what}", hint))
                 elif not is_null(entry.value):
@@ -349,5 +352,6 @@ def _check_quota(key: QuotaKey, name: str, value: float, line: int) -> None:
         rights_checks.check_quota(key, name, value)
     except LogClusterError as error:
         # The API's hint is about empty names, which are '*' here.
-        hint = f"the entity's keys are {', '.join(QuotaKey._fields)}" if "must be set for" in error.message else ""
+        is_about_entity = error.facts.get("reason") == WRONG_QUOTA_ENTITY
+        hint = f"the entity's keys are {', '.join(QuotaKey._fields)}" if is_about_entity else ""
         raise InvalidValueError(line, error.message, hint) from None

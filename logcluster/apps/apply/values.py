@@ -26,11 +26,16 @@ def shown(text: str) -> str:
     return repr(abbreviated(text))
 
 
+def closest(name: str, known: Iterable[str]) -> str | None:
+    """Return the known name that `name` probably misspells."""
+    return next(iter(get_close_matches(name.lower(), known, n=1)), None)
+
+
 def suggestion(name: str, known: Iterable[str]) -> str:
     """Return the hint for a name that is not among `known`."""
     known = list(known)
-    close = get_close_matches(name.lower(), known, n=1)
-    return f"did you mean {close[0]}?" if close else f"use one of {', '.join(known)}"
+    close = closest(name, known)
+    return f"did you mean {close}?" if close else f"use one of {', '.join(known)}"
 
 
 def _wrong_type(node: Node, what: str, wanted: str) -> InvalidValueError:

@@ -20,6 +20,7 @@ from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import AuthenticationFailed, TlsHandshakeFailed
 from logcluster.model.rights import EVERYBODY, Acl, AclOperation, Permission, ResourceType
 from logcluster.overview.cluster_checks import Check, failed, passed, warned
+from logcluster.overview.refresh import is_denial
 from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
 LOGIN: Final = "login"
 ANONYMOUS_ACCESS: Final = "anonymous-access"
 RIGHTS: Final = "rights"
-_DENIED_SUFFIX: Final = "AuthorizationFailed"
-"""The suffix of the names of all authorization errors."""
 _CREDENTIAL_OPTIONS: Final = (
     "--user NAME, --token-file FILE, or --tls-cert and --tls-key; the cluster's administrator issues credentials"
 )
@@ -44,25 +43,20 @@ WANTED: Final[dict[ResourceType, tuple[AclOperation, ...]]] = {
 Answers = Sequence[tuple[AclOperation, "AclDecision"]]
 
 
-def is_about_rights(problem: str) -> bool:
-    """Return whether a call was denied by the ACLs, which proves that the broker is reachable."""
-    return _DENIED_SUFFIX in problem
-
-
-def is_refusal(problem: str) -> bool:
+def is_refusal(error: Exception | None) -> bool:
     """Whether a broker responded, and refused the caller or the request."""
-    return is_about_rights(problem) or AuthenticationFailed.__name__ in problem
+    return is_denial(error) or isinstance(error, AuthenticationFailed)
 
 
-def next_step(problem: str, otherwise: str, settings: Settings, now_ms: int) -> str:
+def next_step(error: Exception | None, otherwise: str, settings: Settings, now_ms: int) -> str:
     """What to do about an address that takes connections, and refuses a call."""
-    if TlsHandshakeFailed.__name__ in problem:
+    if isinstance(error, TlsHandshakeFailed):
         return TlsHandshakeFailed.default_hint
-    if AuthenticationFailed.__name__ in problem and "certificate" in problem and settings.tls_cert is not None:
+    if isinstance(error, AuthenticationFailed) and "fingerprint" in error.facts and settings.tls_cert is not None:
         return f"replace the certificate {settings.tls_cert}; `logcluster certificate ls` lists blocked certificates"
-    if AuthenticationFailed.__name__ in problem:
+    if isinstance(error, AuthenticationFailed):
         return _credential_advice(settings, now_ms)
-    if is_about_rights(problem):
+    if is_denial(error):
         if settings.user is None and settings.token_file is None and settings.tls_cert is None:
             return f"authenticate with {_CREDENTIAL_OPTIONS}"
         return (

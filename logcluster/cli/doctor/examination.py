@@ -10,7 +10,7 @@ import ipaddress
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from logcluster.cli.admin.acl_text import Resource
 from logcluster.cli.command import Settings
@@ -21,7 +21,6 @@ from logcluster.cli.doctor.access import (
     ask_rights,
     ask_rules_for_everybody,
     ask_who,
-    is_about_rights,
     is_refusal,
     login,
     next_step,
@@ -34,6 +33,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import (
+    NOT_CHECKED,
     RECHECK_MS,
     Check,
     Status,
@@ -56,6 +56,7 @@ from logcluster.overview.cluster_checks import (
     warned,
 )
 from logcluster.overview.coordinators import qualify_partial
+from logcluster.overview.refresh import is_denial
 from logcluster.overview.tiered_leaders import describe_leaders
 from logcluster.runtime.scope import TaskScope
 
@@ -73,6 +74,13 @@ OF_THE_CLUSTER: Final = (
     "transactions",
     *(one.name for one in QUESTIONS),
 )
+
+
+class _Problem(NamedTuple):
+    """Why a request failed. Checks decide by the error and show the text."""
+
+    error: Exception | None = None
+    text: str = ""
 
 
 class Examination:
@@ -152,23 +160,23 @@ class Examination:
             tasks = [scope.spawn(part, name="check") for part in work]
             return [check for task in tasks for check in await task]
 
-    async def _try(self, work: Awaitable[Result]) -> tuple[Result | None, str]:
+    async def _try(self, work: Awaitable[Result]) -> tuple[Result | None, _Problem]:
         """The result, or why there is none."""
         try:
             async with asyncio.timeout(self._timeout_ms / 1000):
-                return await work, ""
+                return await work, _Problem()
         except (OSError, TimeoutError, UnicodeError, LogClusterError) as error:
-            return None, reason_of(error, self._timeout_ms)
+            return None, _Problem(error, reason_of(error, self._timeout_ms))
 
     async def _first(
         self, asked: Sequence[Endpoint], ask: Callable[[Endpoint], Awaitable[Result]]
-    ) -> tuple[Result | None, str]:
+    ) -> tuple[Result | None, _Problem]:
         """Return the first successful response of several brokers, or the last error."""
-        problem = ""
+        problem = _Problem()
         for endpoint in asked:
             found, problem = await self._try(ask(endpoint))
-            if not problem:
-                return found, ""
+            if problem.error is None:
+                return found, problem
         return None, problem
 
     async def _bootstrap(self, endpoint: Endpoint) -> list[Check]:
@@ -176,16 +184,16 @@ class Examination:
         addresses, problem = await self._try(self._network.resolve(endpoint.host))
         if addresses is None:
             step = f"correct the name, or make sure that this machine can resolve {endpoint.host}"
-            results = [failed("bootstrap-dns", subject, problem, step)]
+            results = [failed("bootstrap-dns", subject, problem.text, step)]
         else:
             self._is_far = self._is_far or not any(is_local(address) for address in addresses)
             results = [passed("bootstrap-dns", subject, ", ".join(addresses))]
         results.append(await self._tcp("bootstrap-tcp", subject, endpoint))
         answer, problem = await self._try(self._network.metadata(endpoint))
         if answer is None:
-            self._is_refused = self._is_refused or is_refusal(problem)
+            self._is_refused = self._is_refused or is_refusal(problem.error)
             step = "check that this is the gRPC port of a running broker; then run `logcluster node status` there"
-            return [*results, failed("bootstrap-grpc", subject, problem, self._next_step(problem, step))]
+            return [*results, failed("bootstrap-grpc", subject, problem.text, self._next_step(problem, step))]
         self._answers[endpoint] = answer
         self._cluster_ids[subject] = answer.cluster_id
         return [
@@ -195,10 +203,10 @@ class Examination:
 
     async def _tcp(self, name: str, subject: str, endpoint: Endpoint) -> Check:
         _, problem = await self._try(self._network.connect(endpoint))
-        if not problem:
+        if problem.error is None:
             return passed(name, subject, "connected")
         step = f"start the broker at {endpoint}, or check the port, firewall and network policy"
-        return failed(name, subject, problem, step)
+        return failed(name, subject, problem.text, step)
 
     async def _advertised(self, broker: BrokerFacts) -> list[Check]:
         subject = f"broker {broker.broker_id}"
@@ -210,7 +218,7 @@ class Examination:
         addresses, problem = await self._try(self._network.resolve(broker.host))
         if addresses is None:
             step = f"set {host_setting(broker)} of broker {broker.broker_id} to a name that its clients can resolve"
-            results = [failed("advertised-dns", subject, f"{broker.host} {problem}", step)]
+            results = [failed("advertised-dns", subject, f"{broker.host} {problem.text}", step)]
         else:
             results = [advertised_host(subject, broker, addresses, is_far=self._is_far)]
         results.append(await self._port(broker, "grpc", broker.grpc_endpoint))
@@ -226,15 +234,15 @@ class Examination:
             f"its {host_setting(broker)} and {port_setting}"
         )
         _, problem = await self._try(self._network.connect(endpoint))
-        if problem:
-            return failed(name, subject, f"{endpoint}: {problem}", step)
+        if problem.error is not None:
+            return failed(name, subject, f"{endpoint}: {problem.text}", step)
         found, problem = await self._try(self._network.identity(endpoint, carrier))
-        if found is None and is_about_rights(problem):
+        if found is None and is_denial(problem.error):
             return passed(
                 name, subject, f"{endpoint} responds; verifying its node id requires describe permission on the cluster"
             )
         if found is None:
-            found_out = f"{endpoint} accepts connections, but the request failed: {problem}"
+            found_out = f"{endpoint} accepts connections, but the request failed: {problem.text}"
             return failed(name, subject, found_out, self._next_step(problem, step))
         node_id, cluster_id = found
         if node_id != broker.broker_id:
@@ -262,7 +270,7 @@ class Examination:
     async def _reported_by(self, subject: str, endpoint: Endpoint, carrier: Carrier) -> list[Check]:
         status, problem = await self._try(self._network.status(endpoint, carrier))
         if status is None:
-            self._are_warnings_denied |= is_about_rights(problem)
+            self._are_warnings_denied |= is_denial(problem.error)
             return []
         return [
             *(failed(one.check, subject, one.message, one.hint) for one in status.warnings),
@@ -274,7 +282,7 @@ class Examination:
         ask = partial(describe_leaders, topics=topics, wait_ms=self._timeout_ms // 2)
         found, problem = await self._try(self._network.ask(endpoint, ask))
         if found is None:
-            return [not_checked("tiering", problem)]
+            return [not_checked("tiering", problem.text)]
         results = [not_checked("tiering", f"broker {broker_id}: {why}") for broker_id, why in found.failures.items()]
         results += [
             failed(f"tiering-{one.kind}", f"{replica.topic}-{replica.partition}", one.message, one.hint)
@@ -285,13 +293,13 @@ class Examination:
 
     async def _quorum(self, asked: Sequence[Endpoint], brokers: Sequence[BrokerFacts]) -> list[Check]:
         first, problem = await self._first(asked, self._network.quorum)
-        if first is None and is_about_rights(problem):
-            return [warned("quorum-leader", "", f"not checked: {problem}", self._next_step(problem, ""))]
+        if first is None and is_denial(problem.error):
+            return [warned("quorum-leader", "", f"{NOT_CHECKED}{problem.text}", self._next_step(problem, ""))]
         if first is None:
             step = (
                 "start a majority of the voters in quorum.voters, and check that they can reach each other's lane port"
             )
-            return [failed("quorum-leader", "", f"no leader responded: {problem}", step)]
+            return [failed("quorum-leader", "", f"no leader responded: {problem.text}", step)]
         now: QuorumFacts | None = first
         if any(voter.match_index < first.commit_index for voter in first.voters):
             await self._clock.sleep_ms(RECHECK_MS)
@@ -301,8 +309,8 @@ class Examination:
         # Voters have only internal addresses, which are not meant to be reachable from outside.
         for voter in () if any(broker.is_external for broker in brokers) else first.voters:
             _, problem = await self._try(self._network.identity(Endpoint(voter.host, voter.port), "lane"))
-            if problem:
-                unreachable[voter.node_id] = problem
+            if problem.error is not None:
+                unreachable[voter.node_id] = problem.text
             elif all(broker.broker_id != voter.node_id for broker in brokers):
                 reported += await self._reported_by(f"node {voter.node_id}", Endpoint(voter.host, voter.port), "lane")
         return [*quorum(first, now or first, unreachable), voters_apart(now or first, brokers), *reported]
@@ -317,14 +325,14 @@ class Examination:
 
             found, problem = await self._first(asked, ask)
             if found is None:
-                unknown.append(not_checked("min-insync-replicas", f"{topic}: {problem}"))
+                unknown.append(not_checked("min-insync-replicas", f"{topic}: {problem.text}"))
             else:
                 min_in_sync[topic] = found
         return [*partitions(topics, min_in_sync), *unknown]
 
     async def _moves(self, endpoint: Endpoint) -> Check:
         found, problem = await self._try(self._network.ask(endpoint, lambda client: client.admin.list_moves()))
-        return not_checked("partition-moves", problem) if found is None else moves(found)
+        return not_checked("partition-moves", problem.text) if found is None else moves(found)
 
     async def _balancing(self, endpoint: Endpoint) -> list[Check]:
         """Report only work in progress. If there is no answer, the cluster is too old or other checks fail."""
@@ -336,7 +344,7 @@ class Examination:
         from logcluster.apps.standby.checking import CHECK_NAME, check_standby
 
         status, problem = await self._try(self._network.ask(endpoint, read_status))
-        return not_checked(CHECK_NAME, problem) if status is None else check_standby(status, topic_count)
+        return not_checked(CHECK_NAME, problem.text) if status is None else check_standby(status, topic_count)
 
     async def _transactions(self, brokers: Sequence[BrokerFacts]) -> Check:
         """Check the open transactions. Every broker is queried, because each knows only those that it coordinates."""
@@ -347,8 +355,8 @@ class Examination:
             if not broker.host:
                 return not_checked("transactions", f"broker {broker.broker_id} has no external address")
             part, problem = await self._try(self._network.open_transactions(broker.grpc_endpoint))
-            if part is None and UnsupportedVersion.__name__ not in problem:  # an older broker coordinates none
-                return not_checked("transactions", f"broker {broker.broker_id}: {problem}")
+            if part is None and not isinstance(problem.error, UnsupportedVersion):  # older brokers have none
+                return not_checked("transactions", f"broker {broker.broker_id}: {problem.text}")
             found += part or ()
         return transactions(found)
 
@@ -356,10 +364,10 @@ class Examination:
         """Check the caller's authentication and its permissions on the requested resources."""
         found, problem = await self._try(self._network.ask(endpoint, ask_who))
         if found is None:
-            if UnsupportedVersion.__name__ in problem:
+            if isinstance(problem.error, UnsupportedVersion):
                 return [passed(LOGIN, "", "the cluster's version does not support users")]
             step = self._next_step(problem, "")
-            return [failed(LOGIN, "", problem, step) if step else not_checked(LOGIN, problem)]
+            return [failed(LOGIN, "", problem.text, step) if step else not_checked(LOGIN, problem.text)]
         results = [login(found, is_far=self._is_far)]
         if found.rights_apply:
             self._is_restricted = not found.is_super
@@ -367,7 +375,7 @@ class Examination:
         for resource in self._resources:
             answers, problem = await self._try(self._network.ask(endpoint, partial(ask_rights, resource=resource)))
             if answers is None:
-                results.append(not_checked(RIGHTS, f"{resource.name}: {problem}"))
+                results.append(not_checked(RIGHTS, f"{resource.name}: {problem.text}"))
             else:
                 results.append(rights(resource, answers, found.principal))
         return results
@@ -384,20 +392,20 @@ class Examination:
                 nodes.append(str(endpoint))
         return [anonymous_access(rules, nodes)] if nodes else []
 
-    def _next_step(self, problem: str, otherwise: str) -> str:
-        return next_step(problem, otherwise, self._settings, self._clock.now_ms())
+    def _next_step(self, problem: _Problem, otherwise: str) -> str:
+        return next_step(problem.error, otherwise, self._settings, self._clock.now_ms())
 
     async def _work(self, endpoint: Endpoint, question: Question) -> list[Check]:
         """Run one of the checks for pending work."""
         found, problem = await self._try(self._network.ask(endpoint, question.ask))
-        if not problem:
+        if problem.error is None:
             return question.judge(found, self._clock.now_ms())
-        if UnsupportedVersion.__name__ in problem:
+        if isinstance(problem.error, UnsupportedVersion):
             return [passed(question.name, "", "none: the cluster's version does not support them")]
-        if is_refusal(problem):
+        if is_refusal(problem.error):
             step = f"run the check as a super user, or as a user who may run `{question.command}`"
-            return [warned(question.name, "", f"not checked: {problem}", step)]
-        return [not_answered(question, problem)]
+            return [warned(question.name, "", f"{NOT_CHECKED}{problem.text}", step)]
+        return [not_answered(question, problem.text)]
 
 
 def is_local(address: str) -> bool:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, TlsHandshakeFailed
 from logcluster.overview.node_pages import NodePages
+from logcluster.wire.grpc_details import root_cause
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts
@@ -229,9 +230,5 @@ def reason_of(error: OSError | UnicodeError | LogClusterError, timeout_ms: int) 
     if isinstance(error, TlsHandshakeFailed):
         return f"{error.message} ({type(error).__name__})"
     if isinstance(error, LogClusterError):
-        # gRPC wraps what happened twice: "failed to connect to all addresses; last error: UNKNOWN: …".
-        text = error.message.rpartition("; last error: ")[2].removeprefix("UNKNOWN: ")
-        if "Failed parsing HTTP/2" in text:
-            text = "the response is not gRPC; this may be an HTTP port"
-        return f"{text} ({type(error).__name__})"
+        return f"{root_cause(error.message)} ({type(error).__name__})"
     return error.strerror or str(error)

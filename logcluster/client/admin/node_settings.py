@@ -135,7 +135,7 @@ async def _ask(calls: AdminCalls, method: Callable[[Stubs], Callable[..., Any]],
     try:
         return await calls.ask(method, request)
     except UnsupportedVersion as error:
-        if "feature level" in error.message:
+        if "status" not in error.facts:  # the broker knows the call
             raise
         raise UnsupportedVersion(
             "a node of the cluster runs a version that does not support dynamic settings",

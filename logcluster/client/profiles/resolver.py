@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from logcluster.client.legacy import lacks_credentials
 from logcluster.client.profiles.settings import (
     REGISTRY_URL_DEFAULT,
     REGISTRY_URL_VARIABLE,
@@ -134,7 +135,7 @@ def name_profile(error: LogClusterError, profile: str | None) -> None:
 
     Without a profile, explain why a login that the user has configured may not have been sent.
     """
-    if profile is None and "sent no credentials" in error.message and _IGNORED_LOGIN not in error.hint:
+    if profile is None and lacks_credentials(error) and _IGNORED_LOGIN not in error.hint:
         error.hint += f"; {_IGNORED_LOGIN}"
     kinds = BrokerNotAvailable | AuthenticationFailed | ClusterAuthorizationFailed
     if profile is not None and isinstance(error, kinds) and "profile" not in error.facts:

@@ -18,6 +18,7 @@ from logcluster.client.context import Context
 from logcluster.client.futures import SentRecords, lost_records
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
+from logcluster.client.legacy import calls_prepare
 from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
 from logcluster.client.queue.delivery import ACCEPT, Delivery
@@ -28,7 +29,6 @@ from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.transactions.acknowledging import by_queue, fail_before_abort
 from logcluster.client.transactions.held_batches import HeldBatches
 from logcluster.client.transactions.instance import Instance
-from logcluster.client.transactions.intent import calls_prepare
 from logcluster.client.transactions.losses import is_lasting, loss_error
 from logcluster.client.transactions.offsets import beginning, offsets_of
 from logcluster.client.transactions.preparing import check_size, put_aside

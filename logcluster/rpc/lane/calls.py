@@ -34,7 +34,7 @@ class ClientCall(MessageStream):
     """The client-side state of one call. The four call types below add their methods for reading and writing."""
 
     __slots__ = ("_callbacks", "_channel", "_code", "_deserialize", "_details", "_done_waiter", "_error",
-                 "_initial_metadata", "_is_refused", "_not_sent", "_serialize",
+                 "_initial_metadata", "_not_sent", "_reason", "_serialize",
                  "_trailing_metadata", "has_iterator", "writing_ended")  # fmt: skip
     answers_once = True
 
@@ -52,7 +52,7 @@ class ClientCall(MessageStream):
         self.has_iterator = False
         self.writing_ended = False
         self._not_sent = False
-        self._is_refused = False
+        self._reason: str | None = None
 
     # What grpc.aio.RpcContext and Call offer.
 
@@ -161,11 +161,11 @@ class ClientCall(MessageStream):
             )
 
     def never_sent(
-        self, code: grpc.StatusCode, details: str, *, is_refused: bool = False, trailing: frames.MetadataItems = ()
+        self, code: grpc.StatusCode, details: str, *, reason: str | None = None, trailing: frames.MetadataItems = ()
     ) -> None:
         """The call ends without a byte of it having left."""
         self._not_sent = True
-        self._is_refused = is_refused
+        self._reason = reason
         self._trailing_metadata = trailing
         self.finish(code, details)
 
@@ -220,7 +220,7 @@ class ClientCall(MessageStream):
         initial = grpc.aio.Metadata(*self._initial_metadata)
         trailing = grpc.aio.Metadata(*self._trailing_metadata)
         if self._not_sent:
-            return CallNotSentError(code, initial, trailing, self._details, connection_refused=self._is_refused)
+            return CallNotSentError(code, initial, trailing, self._details, reason=self._reason)
         return AioRpcError(code, initial, trailing, self._details)
 
     def _raise_for_status(self) -> None:

@@ -19,6 +19,11 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from logcluster.model import errors
+from logcluster.model.error_reasons import (
+    CONNECTION_CLOSED,
+    CONNECTION_REFUSED,
+    CONNECTION_TIMED_OUT,
+)
 from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
 from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove, without_service
@@ -421,7 +426,7 @@ class LaneChannel:
 
     def _refuse_waiting(self, error: Exception, *, is_after_handshake: bool = False) -> None:
         code, trailing = StatusCode.UNAVAILABLE, ()
-        details = f"cannot connect to {self.endpoint}: {_reason(error)}"
+        details = f"cannot connect to {self.endpoint}: {_describe(error)}"
         trouble = _tls_trouble(error, is_after_handshake=is_after_handshake)
         if trouble is not None:
             code, details, trailing = status_from_error(  # type: ignore[assignment]  # a longer tuple than ()
@@ -431,7 +436,7 @@ class LaneChannel:
             code, details, trailing = status_from_error(  # type: ignore[assignment]  # a longer tuple than ()
                 errors.UnsupportedVersion(details, peer_version=error.peer_version)
             )
-        self._end_waiting(code, details, trailing, is_refused=isinstance(error, ConnectionRefusedError))
+        self._end_waiting(code, details, trailing, reason=_reason(error))
 
     def _end_waiting(
         self,
@@ -439,14 +444,14 @@ class LaneChannel:
         details: str,
         trailing: frames.MetadataItems,
         *,
-        is_refused: bool = False,
+        reason: str | None = None,
         all_of_them: bool = False,
     ) -> None:
         for call_id, pending in list(self._pending.items()):
             if all_of_them or not pending.wait_for_ready:
                 del self._pending[call_id]
                 del self._pending_calls[call_id]
-                pending.call.never_sent(code, details, is_refused=is_refused, trailing=trailing)
+                pending.call.never_sent(code, details, reason=reason, trailing=trailing)
 
     def _refuse_unproven(self, error: grpc.aio.AioRpcError | errors.LogClusterError) -> None:
         """End all calls that wait: it would be no better the next time. New ones are told the same for a moment."""
@@ -461,7 +466,8 @@ class LaneChannel:
             self._refusal = frames.encode_status(code.value[0], details, frames.encode_metadata(trailing))
             self._refused_until = self.loop_time() + CONNECTION_LIMIT_PAUSE_MS / 1000
         is_final = code in (StatusCode.UNAUTHENTICATED, StatusCode.INVALID_ARGUMENT)
-        self._end_waiting(code, details, trailing, all_of_them=is_final)
+        reason = CONNECTION_CLOSED if code is StatusCode.UNAVAILABLE and not trailing else None
+        self._end_waiting(code, details, trailing, reason=reason, all_of_them=is_final)
 
     def _connection_ended(self, connection: ClientConnection, error: Exception | None) -> None:
         if self._connection is connection:
@@ -506,7 +512,15 @@ def _tls_trouble(error: Exception, *, is_after_handshake: bool) -> str | None:
     return None
 
 
-def _reason(error: Exception) -> str:
+def _reason(error: Exception) -> str | None:
+    if isinstance(error, ConnectionRefusedError):
+        return CONNECTION_REFUSED
+    if isinstance(error, ConnectionError | frames.FrameError):
+        return CONNECTION_CLOSED
+    return CONNECTION_TIMED_OUT if isinstance(error, TimeoutError) else None
+
+
+def _describe(error: Exception) -> str:
     if isinstance(error, ConnectionRefusedError):
         return "connection refused"
     return str(error) or type(error).__name__

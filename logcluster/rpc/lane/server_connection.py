@@ -20,6 +20,7 @@ from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, S
 from logcluster.rpc.lane.network import WRITE_BUFFER_SIZE_BYTES
 from logcluster.rpc.large_requests import UNPARSED
 from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
+from logcluster.wire.grpc_details import SIZE_DETAILS
 from logcluster.wire.status import status_from_error
 
 if TYPE_CHECKING:
@@ -475,7 +476,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
                 StatusCode.UNIMPLEMENTED, f"{method.path} was called with the wrong call type (unary or streaming)"
             )
         if len(block) > self.options.metadata_size_bytes_max:
-            return _status(StatusCode.RESOURCE_EXHAUSTED, f"metadata of {len(block)} bytes exceeds the limit")
+            return _status(StatusCode.RESOURCE_EXHAUSTED, f"metadata of {len(block)} bytes {SIZE_DETAILS}")
         return None if self._admission is None else self._admit(self._admission, method.path)
 
     def _admit(self, admission: Admission, path: str) -> bytes | None:

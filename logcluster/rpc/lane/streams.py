@@ -21,6 +21,7 @@ import grpc
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.connection import LaneConnection, next_turn
 from logcluster.runtime.native import mypyc_attr
+from logcluster.wire.grpc_details import SIZE_DETAILS
 
 StatusCode = grpc.StatusCode
 STATUS_BY_NUMBER: Final[dict[int, grpc.StatusCode]] = {code.value[0]: code for code in StatusCode}
@@ -33,7 +34,7 @@ class MessageTooBig(Exception):
     """A message exceeds the frame size limit of one of the two sides."""
 
     def __init__(self, size_bytes: int, size_bytes_max: int) -> None:
-        super().__init__(f"message of {size_bytes} bytes exceeds the limit of {size_bytes_max} (FRAME_SIZE_BYTES_MAX)")
+        super().__init__(f"message of {size_bytes} bytes {SIZE_DETAILS} of {size_bytes_max} (FRAME_SIZE_BYTES_MAX)")
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

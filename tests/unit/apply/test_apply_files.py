@@ -173,6 +173,7 @@ def test_a_star_is_the_default_quota() -> None:
         ("quotas:\n- user:\n  client_id: c\n  producer_byte_rate: 1", 2, "user has no value"),
         ("quotas:\n- {user: a}", 2, "has no value"),
         ("quotas:\n- {user: a, storage_bytes: 1GB}", 2, "topic prefix"),
+        ("quotas:\n- {user: a, storage_bytes: 1GB}", 2, "the entity's keys are"),
         ("quotas:\n- {user: a, request_percentage: 1}\n- {user: a, request_percentage: 2}", 3, "on line 2"),
         ("[topics.a]\nconfig.retention.ms = 7d", 2, "need quotes"),
         ("[topics.a]\n[topics.a]", 2, "twice"),

@@ -413,7 +413,7 @@ def test_who_is_refused_hears_what_to_do(network: FakeNetwork, tmp_path: Path) -
     ):
         found = checks(*options, exit_code=1)
         assert said in found["bootstrap-grpc", "b0.example:7070"]["next"], options
-    network.refusal = AuthenticationFailed("this certificate is shut out")
+    network.refusal = AuthenticationFailed("no TlsHandshakeFailed, in any words", fingerprint="ab")
     found = checks("--tls-cert", "a.crt", "--tls-key", "a.key", "--user", "bob", "--password-file", "x")
     assert "replace the certificate a.crt" in found["bootstrap-grpc", "b0.example:7070"]["next"]
     network.refusal = ClusterAuthorizationFailed("nothing says who is calling")

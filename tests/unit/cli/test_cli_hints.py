@@ -223,6 +223,6 @@ def test_the_client_still_gives_the_advice_that_commands_replace() -> None:
     """`client_advice` recognizes it by its text, so rewording it would show Python advice in commands again."""
     paths = [path for folder in ("client", "model", "broker") for path in (ROOT / "logcluster" / folder).rglob("*.py")]
     source = "\n".join(path.read_text(encoding="utf-8") for path in paths)
-    phrases = [*client_advice._HINTS, *client_advice._TERMS]
+    phrases = [*client_advice._HINTS, *client_advice._TERMS, client_advice._REPORTED_AS_ERRORS[0]]
 
     assert [phrase for phrase in phrases if phrase not in source] == []

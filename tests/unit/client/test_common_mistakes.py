@@ -12,7 +12,9 @@ from support.client.fake_cluster import FakeCluster
 
 import logcluster
 import logcluster.sync
+from logcluster.client.unreachable import unreachable
 from logcluster.model import errors
+from logcluster.model.ids import Endpoint
 
 
 @pytest.mark.parametrize("connect", [logcluster.connect, logcluster.sync.connect])
@@ -58,6 +60,11 @@ async def test_the_reason_why_an_address_cannot_be_reached(server, reason, trans
                 pass
     assert str(caught.value) == f"no broker can be reached; bootstrap addresses: 127.0.0.1:{port} ({reason})"
     assert ("not its Kafka or HTTP port" in caught.value.hint) == (server != "absent")
+
+
+def test_words_in_a_host_name_do_not_change_the_reason():
+    failure = errors.BrokerNotAvailable("cannot connect to password-reset:1: No route to host")
+    assert "No route to host" in unreachable({Endpoint("password-reset", 1): [failure]}).message
 
 
 async def test_with_instead_of_async_with():

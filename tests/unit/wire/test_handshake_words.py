@@ -6,7 +6,8 @@ import grpc
 import pytest
 
 from logcluster.model.errors import Disconnected, TlsHandshakeFailed
-from logcluster.wire.handshakes import is_handshake_failure, meaning
+from logcluster.wire.grpc_details import is_handshake_failure
+from logcluster.wire.handshakes import meaning
 from logcluster.wire.status import error_from_rpc
 
 REFUSED = "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:1: "

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.apps.console.formats import count, span
 from logcluster.apps.console.pages.groups.labels import is_stuck
-from logcluster.overview.cluster_checks import Check, Status, names
-from logcluster.overview.health import NOT_CHECKED, is_problem, summary
+from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, names
+from logcluster.overview.health import is_problem, summary
 
 if TYPE_CHECKING:
     from logcluster.overview.view import TopicRow, View

@@ -73,7 +73,7 @@ class Forms:
         *("async", "async partial", "async object", "async lambda", "async future"),
     ],
 )
-async def test_every_form_of_handler_runs_each_job_once_where_it_belongs(name):
+async def test_every_form_of_handler_runs_each_job_once_where_it_belongs(name, caplog):
     cluster, forms = make(partitions=1, records=5), Forms()
     async with cluster.client() as client, client.queue("jobs", group="workers") as queue:
         processing = asyncio.ensure_future(queue.process(forms.of(name), concurrency=2))
@@ -81,6 +81,7 @@ async def test_every_form_of_handler_runs_each_job_once_where_it_belongs(name):
         queue.stop()
         await processing
     assert sorted(forms.calls) == [(offset, name.startswith("async")) for offset in range(5)]
+    assert caplog.text.count("define it with `async def`") == (name == "async future")
 
 
 async def test_plain_handlers_run_with_the_stated_concurrency_and_the_callers_context():

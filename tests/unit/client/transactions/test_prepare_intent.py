@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from logcluster.client.transactions.intent import calls_prepare
+from logcluster.client.legacy import calls_prepare
 
 
 class Probe:
@@ -44,3 +44,10 @@ def test_only_a_call_on_the_transaction_itself_counts(
     names: dict[str, Any] = {"probe": Probe(), "other": Probe()}
     exec("\n".join(lines), names)
     assert names["probe"].found == expected
+
+
+def test_the_guess_names_the_explicit_form_once_per_place(caplog: pytest.LogCaptureFixture) -> None:
+    for _ in range(3):
+        with Probe() as txn:
+            txn.prepare()
+    assert caplog.text.count("transaction(prepare=True)") == 1
