@@ -20,6 +20,10 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for the consumer groups and share groups that have members, and that this broker coordinates."""
     transactions_bytes_max: Dynamic[PoolBytes] = 32 * MIB
     """Memory for the open transactions that this broker coordinates."""
+    prepared_transactions_bytes_max: Dynamic[PoolBytes] = 32 * MIB
+    """Memory for the undecided prepared transactions that this broker coordinates, about 800 bytes for each."""
+    recurring_schedules_bytes_max: Dynamic[PoolBytes] = 48 * MIB
+    """Memory for the cluster's recurring schedules, on their coordinator. Each takes about 2 KB plus its record."""
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each pool by its name."""

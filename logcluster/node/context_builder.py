@@ -16,6 +16,7 @@ from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.audit import Refusals
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.offsets import OffsetRequests
@@ -24,6 +25,7 @@ from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
+from logcluster.model.authors import AUTHORS_LEVEL
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -166,6 +168,9 @@ class ContextBuilder:
 
     def _access(self, rights: Callable[[], RightsImage | None]) -> Access:
         access, settings = self._security.access(rights), self._environment.settings
+        loader = self._broker.loader
+        access.stores_authors = lambda: loader.image.feature_level >= AUTHORS_LEVEL
+        access.on_deferred_denial = Refusals(self._environment.clock).note_deferred
 
         def follow_mqtt(_section: object = None) -> None:
             section = settings.current.mqtt

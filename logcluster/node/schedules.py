@@ -61,9 +61,15 @@ class Schedules(Component):
             image=context.image,
             clock=context.clock,
             turns=context.turns,
+            access=context.access,
         )
         self.recurring = RecurringHost(
-            self.runtime, topic=topic, image=context.image, problem_of=self.dispatcher.problem_of, turns=context.turns
+            self.runtime,
+            topic=topic,
+            image=context.image,
+            problem_of=self.dispatcher.problem_of,
+            turns=context.turns,
+            pools=context.pools,
         )
         context.storage_quotas.waiting += (self.dispatcher.waiting_sizes,)
 

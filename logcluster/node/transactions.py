@@ -89,7 +89,13 @@ class Transactions(Component):
             sweep_interval_ms=section.id_expiration_check_interval_ms,
         )
         self.prepared = LocalPreparedHost(
-            coordinator, self.runtime, codec=codec, image=context.image, clock=clock, scope=self._scope
+            coordinator,
+            self.runtime,
+            codec=codec,
+            image=context.image,
+            clock=clock,
+            scope=self._scope,
+            pool=context.pools["prepared_transactions"],
         )
         client = CoordinatorClient(
             topic,

@@ -199,6 +199,7 @@ def _prepared(value: PreparedValue) -> bytes:
         asked_count=value.asked_count,
         changed_ms=value.changed_ms,
         topic_sizes=[pb.PreparedTopicSize(topic=topic, size_bytes=size) for topic, size in value.topic_sizes],
+        user=value.user,
     ).SerializeToString()
 
 
@@ -214,4 +215,5 @@ def _prepared_value(data: bytes) -> PreparedValue:
         asked_count=message.asked_count,
         changed_ms=message.changed_ms,
         topic_sizes=tuple((item.topic, item.size_bytes) for item in message.topic_sizes),
+        user=message.user,
     )

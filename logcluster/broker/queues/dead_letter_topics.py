@@ -8,10 +8,11 @@ import grpc
 
 from logcluster.broker.coordinators.internal_topic import Metadata
 from logcluster.broker.metadata.controller_client import ControllerClient
-from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin.forwarding import send
 from logcluster.broker.requests.admin.operation import AdminResult
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.named_queues import is_cloud_queue
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -21,6 +22,7 @@ from logcluster.model.ids import TopicId
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
 
+_SETTING: Final = "dead-letter setting"
 METADATA_TIMEOUT_MS: Final = 5_000
 TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE_BYTES_MAX)}
 """Letters wait for a person, and are a little larger than the records that they are made of."""
@@ -69,6 +71,7 @@ class DeadLetterTopics:
 
         Raises:
             InvalidConfig: the topic would lose letters.
+            TopicAuthorizationFailed: the user who chose the topic has lost a permission.
             QueueNotFound: the group is a cloud queue whose dead-letter queue has been deleted.
             LogClusterError: it is not there, and cannot be made now.
         Cancellation: it may be made.
@@ -76,6 +79,12 @@ class DeadLetterTopics:
         image = self._metadata.image
         if topic.startswith(TOPIC_PREFIX) and _is_cloud_group(image, group) and not is_cloud_queue(image, topic):
             raise QueueNotFound(f"dead-letter queue {topic!r} does not exist", hint="create it again", topic=topic)
+        author = image.group_config(group).get(DEAD_LETTER_AUTHOR_KEY, "")
+        self.access.check_author(author, Operation.WRITE_TOPIC, topic, _SETTING)
+        if _is_cloud_group(image, group):
+            self.access.check_author(author, Operation.READ_TOPIC, group, _SETTING)
+        if topic not in image.topic_ids:
+            self.access.check_author(author, Operation.CREATE_TOPIC, topic, _SETTING)
         found = image.topic_by_name(topic) or await self._make(topic)
         if TopicConfig.from_overrides(found.config).is_compacted:
             raise InvalidConfig(

@@ -18,6 +18,7 @@ from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Authorizer, Decision, Question
 from logcluster.core.rights.vouched_headers import UNKNOWN_WRITER, Writer, header_filter
 from logcluster.model.abbreviation import NAME_LENGTH_MAX
+from logcluster.model.authors import decode_author, encode_author
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.denials import DENIAL_TYPES, denial, grant_hint, lacks, mqtt_denial
 from logcluster.model.errors import (
@@ -164,6 +165,10 @@ class Access:
         self._mqtt_decision_bytes = 0
         self.mqtt_topics: frozenset[str] = frozenset()
         """The topics that store MQTT messages. Set by the node."""
+        self.stores_authors: Callable[[], bool] = lambda: True
+        """Returns whether the feature level allows that. Set by the node."""
+        self.on_deferred_denial: Callable[[Caller, str, str], None] = lambda *_: None
+        """Called with the author, the kind of write and the resource. Set by the node."""
 
     def check(self, caller: Caller, operation: Operation, name: str = "") -> None:
         """Return if the caller may do it.
@@ -201,6 +206,44 @@ class Access:
             self._check_without_metadata(caller, operation)
             return True
         return not (operation in _NEVER_INTERNAL and is_internal(name)) and self._is_allowed(caller, operation, name)
+
+    def author_of(self, caller: Caller) -> str:
+        """Return what to store with a deferred write of a caller whose request has passed `check`."""
+        if caller.is_node or self._authorizer.is_open or not self.stores_authors():
+            return ""
+        return encode_author(caller, is_user=self._authorizer.has_user(caller.principal))
+
+    def author_of_definition(self, caller: Caller) -> str:
+        """As `author_of`, but what an administrator defines, imports or restores belongs to the cluster."""
+        return "" if self.may(caller, Operation.ALTER_CLUSTER) else self.author_of(caller)
+
+    def author_may(self, author: str, operation: Operation, name: str) -> bool:
+        """Whether a stored author has a permission now. Raises `BrokerNotAvailable` if this node does not know yet."""
+        if not author:
+            return True
+        caller, is_user = decode_author(author)
+        is_allowed = self.may(caller, operation, name)
+        # A deleted user's ACLs remain.
+        return self._authorizer.is_open or (is_allowed and (not is_user or self._authorizer.has_user(caller.principal)))
+
+    def author_denial(self, author: str, operation: Operation, name: str, write: str) -> LogClusterError | None:
+        """As `author_may`, but log a denial and return its error. `write` is what the author made, in words."""
+        if self.author_may(author, operation, name):
+            return None
+        caller = decode_author(author).caller
+        self.on_deferred_denial(caller, write, name)
+        error = _refusal(caller, operation, name)
+        reason = "that user has been deleted" if self.may(caller, operation, name) else error.message
+        return type(error)(
+            f"the {write} belongs to {caller.principal!r}, and {reason}",
+            principal=caller.principal,
+            hint=f"restore the user's permission, or define the {write} again as a user who has it",
+        )
+
+    def check_author(self, author: str, operation: Operation, name: str, write: str) -> None:
+        """Raise the error of `author_denial`, if there is one."""
+        if (error := self.author_denial(author, operation, name, write)) is not None:
+            raise error
 
     def header_filter(self, caller: Caller | None, topic: str) -> HeaderFilter | None:
         """Return the filter for records whose headers the caller has chosen, or None if they need none.

@@ -109,6 +109,11 @@ class Refusals:
                 untold=self._rate_limit.take_untold(),
             )
 
+    def note_deferred(self, author: Caller, write: str, name: str) -> None:
+        """A write on a user's behalf was denied."""
+        if self._rate_limit.is_due((author.principal, write, name)):
+            log.warning("deferred_write_denied", write=write, target=name, principal=author.principal)
+
 
 # How nodes tell one another for whom they ask.
 

@@ -60,7 +60,13 @@ class RecurringRequests:
         change = {"topic": request.topic, "cron": request.cron, "timezone": request.timezone or "UTC"}
         audit = AuditRecord("create_schedule", [request.name], change)
         with _audited_if_unknown(caller, audit):
-            reading, is_changed = await self._host.create(request, admit=admit, timeout_ms=timeout_ms)
+            reading, is_changed = await self._host.create(
+                request,
+                admit=admit,
+                author=self._access.author_of(caller),
+                may_write=lambda author: self._access.author_may(author, Operation.WRITE_TOPIC, request.topic),
+                timeout_ms=timeout_ms,
+            )
         if is_changed:
             log_change(caller, audit)
             await self._quotas.hold(self._quotas.produced(caller, request.ByteSize()), time_remaining_s())

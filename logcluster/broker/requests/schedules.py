@@ -45,7 +45,9 @@ class ScheduleHost(Protocol):
         """The coordinators of these partitions' schedules, in the same order."""
         ...
 
-    async def schedule(self, named: NamedPartition, schedules: Sequence[NewSchedule], *, timeout_ms: int) -> None:
+    async def schedule(
+        self, named: NamedPartition, schedules: Sequence[NewSchedule], *, author: str, timeout_ms: int
+    ) -> None:
         """Store records."""
         ...
 
@@ -106,7 +108,7 @@ class ScheduleRequests:
         if (header_filter := self._access.header_filter(caller, partition.topic)) is not None:
             for _, record in schedules:
                 filter_headers(record, header_filter)
-        await self._host.schedule(partition, schedules, timeout_ms=timeout_ms)
+        await self._host.schedule(partition, schedules, author=self._access.author_of(caller), timeout_ms=timeout_ms)
         await self._quotas.hold(self._quotas.produced(caller, size_bytes), time_remaining_s())
 
     async def cancel(

@@ -26,6 +26,7 @@ from logcluster.core.coordinators.transactions.requests import (
     TransactionListing,
 )
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.model.authors import principal_of
 from logcluster.model.caller import Caller
 from logcluster.model.denials import DENIAL_TYPES, grant_hint, lacks
 from logcluster.model.errors import (
@@ -98,7 +99,14 @@ class PreparedHost(Protocol):
     """Prepared transactions on this broker; see `broker.coordinators.transactions.prepared`."""
 
     async def prepare(
-        self, token: str, content: bytes, record_count: int, *, topic_sizes: Sequence[tuple[str, int]], timeout_ms: int
+        self,
+        token: str,
+        content: bytes,
+        record_count: int,
+        *,
+        topic_sizes: Sequence[tuple[str, int]],
+        user: str,
+        timeout_ms: int,
     ) -> None:
         """Put records aside."""
         ...
@@ -327,7 +335,10 @@ class PreparedRequests:
         self._quotas.producing(caller)
         await self._check_records(records.batches)
         content = records.SerializeToString()
-        await self._host.prepare(token, content, record_count, topic_sizes=topic_sizes, timeout_ms=timeout_ms)
+        user = principal_of(self._access.author_of(caller))
+        await self._host.prepare(
+            token, content, record_count, topic_sizes=topic_sizes, user=user, timeout_ms=timeout_ms
+        )
         await self._quotas.hold(self._quotas.produced(caller, len(content)), timeout_ms / 1000)
 
     async def describe(

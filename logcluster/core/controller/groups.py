@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from logcluster.core.controller.requests import AlterGroupConfig, Result
 from logcluster.core.metadata.config_keys import config_changes
-from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, GROUP_CONFIG_KEYS
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.named_queues import check_changed_keys
 from logcluster.core.metadata.records import GroupConfigRecord
@@ -22,14 +22,19 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage) -> Resul
     """
     group = request.group
     check_group_id(group)
+    values = dict(request.set_values)
+    author = values.pop(DEAD_LETTER_AUTHOR_KEY, None)
     changes = config_changes(
         GROUP_CONFIG_KEYS,
         "group",
         image.group_config(group),
-        set_values=request.set_values,
+        set_values=values,
         unset_keys=request.unset_keys,
         feature_level=image.feature_level,
     )
+    names_topic = DEAD_LETTER_TOPIC_KEY in (*values, *request.unset_keys)
+    if names_topic and author != image.group_config(group).get(DEAD_LETTER_AUTHOR_KEY):
+        changes[DEAD_LETTER_AUTHOR_KEY] = author
     check_changed_keys(image, group, changes, request.catalog_epoch)
     for key in ("queue.end.action", "queue.expired.action"):
         if changes.get(key) == "route" and not group.startswith(RESOURCE_PREFIXES):

@@ -33,6 +33,9 @@ DELAY_MS_MAX: Final = 7 * DAY_MS
 LOCK_DURATION_MS_MIN: Final = 100
 GROUP_CONFIG_LEVEL: Final = 2
 """The cluster's feature level from which on groups have settings."""
+DEAD_LETTER_TOPIC_KEY: Final = "queue.dead.letter.topic"
+DEAD_LETTER_AUTHOR_KEY: Final = "queue.dead.letter.author"
+"""Who set the dead-letter topic. It is stored with the settings, but clients can neither see nor change it."""
 
 _delay: Final = integer(0, DELAY_MS_MAX)
 

@@ -98,6 +98,10 @@ class Authorizer:
         """Whether any rule is about one host."""
         return self._host_rules_count > 0
 
+    def has_user(self, principal: str) -> bool:
+        """Whether the metadata has a user for this principal."""
+        return self._users.find(self._rights.users, principal) is not None
+
     def must_authenticate(self, principal: str) -> bool:
         """Whether the caller is anonymous, and that alone refuses it."""
         return self._requires_authentication and principal == ANONYMOUS

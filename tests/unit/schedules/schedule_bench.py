@@ -16,6 +16,8 @@ from logcluster.broker.coordinators.schedules.recurring_host import RecurringHos
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.pools import Pools
 from logcluster.core.coordinators.schedules.coordinator import ScheduleCoordinator
 from logcluster.core.coordinators.schedules.records import schedule_key
 from logcluster.core.metadata.image import EMPTY, MetadataImage
@@ -197,6 +199,7 @@ class Broker:
             image=lambda: world.image,
             clock=world.clock,
             scope=self.scope,
+            access=Access(),
             turns=turns,
         )
         self.host = LocalScheduleHost(
@@ -212,6 +215,7 @@ class Broker:
             topic=None,  # type: ignore[arg-type]
             image=lambda: world.image,
             problem_of=self.keeper.problem_of,
+            pools=Pools(world.clock, has_shares=lambda: False),
             turns=turns,
         )
         self.runtime.on_metadata(world.image, world.image.delta_since(EMPTY))

@@ -255,3 +255,16 @@ def test_only_the_key_the_value_and_the_headers_are_stored():
     unknown_field = b"\x78\x01"
     record = Record.FromString(content + Record(offset=7).SerializeToString() + unknown_field)
     assert encode_contents([record], TopicConfig.from_overrides({})) == [content]
+
+
+@in_virtual_time
+async def test_one_large_record_for_each_partition_does_not_stay_in_memory(monkeypatch) -> None:
+    monkeypatch.setattr(keeper_module, "MEMORY_SIZE_BYTES_MAX", 300_000)
+    async with playing() as world:
+        values = [b"a" * 500_000, b"b" * 500_000, b"small"]
+        for partition, value in enumerate(values):
+            await world.schedule((5_000, value), partition=partition)
+        await world.clock.sleep_ms(3_000)
+        assert [len(world.broker.timeline(partition).contents) for partition in range(3)] == [0, 0, 1]
+        await world.clock.sleep_ms(2_300)
+        assert [world.target.values(partition) for partition in range(3)] == [[value] for value in values]

@@ -22,6 +22,7 @@ from logcluster.core.coordinators.schedules.records import (
     partition_of_timeline,
 )
 from logcluster.core.coordinators.transactions.records import OpenRecord, PreparedRecord
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY
 from logcluster.core.metadata.records import (
     AclRecord,
     GroupConfigRecord,
@@ -66,7 +67,9 @@ def is_exported(record: MetadataRecord) -> bool:
     """Whether a metadata record belongs in a section. Topics are in the cut, and brokers are not restored."""
     if isinstance(record, NodeSettingRecord):
         return record.node_id is None
-    return isinstance(record, RightsRecord | GroupConfigRecord)
+    if isinstance(record, GroupConfigRecord):
+        return record.key != DEAD_LETTER_AUTHOR_KEY
+    return isinstance(record, RightsRecord)
 
 
 def _without_secrets(record: object, codec: RecordCodec[Any]) -> bytes | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 
+from logcluster.core.coordinators.schedules.authorship import without_author
 from logcluster.core.coordinators.schedules.conventions import OCCURRENCE_HEADER, SCHEDULE_HEADER, check_record_size
 from logcluster.core.coordinators.schedules.coordinator import FLIGHT_SIZE_BYTES_MAX, RECORD_OVERHEAD_BYTES, BatchLimits
 from logcluster.core.coordinators.schedules.records import Flight
@@ -91,7 +92,8 @@ def room_of(config: TopicConfig) -> BatchLimits:
 
 
 def _fits(content: bytes, *, size_bytes_max: int, needs_key: bool) -> bool:
-    if len(content) + RECORD_OVERHEAD_BYTES > size_bytes_max:
+    content_bytes_max = size_bytes_max - RECORD_OVERHEAD_BYTES
+    if len(content) > content_bytes_max and len(without_author(content)) > content_bytes_max:
         return False
     return not needs_key or pb.Record.FromString(content).HasField("key")
 

@@ -21,7 +21,9 @@ from logcluster.broker.coordinators.schedules.firing import SUBMIT_TIMEOUT_MS, F
 from logcluster.broker.coordinators.schedules.smoothed_clock import LOOK_INTERVAL_MS, SmoothedClock
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.core.coordinators.machine import Result
+from logcluster.core.coordinators.schedules.authorship import author_in
 from logcluster.core.coordinators.schedules.coordinator import Look, ScheduleCoordinator, Terms
 from logcluster.core.coordinators.schedules.records import (
     FIRST_KEY,
@@ -126,7 +128,9 @@ class ScheduleDispatcher(Listener):
         clock: Clock,
         scope: TaskScope,
         turns: LoopBudget,
+        access: Access,
     ) -> None:
+        self._access = access
         self._coordinator = coordinator
         self._runtime = runtime
         self._stored = stored
@@ -138,6 +142,8 @@ class ScheduleDispatcher(Listener):
         self._wall = SmoothedClock(clock)
         self._woken = asyncio.Event()
         self._busy: set[str] = set()
+        self._working: set[str] = set()
+        """The busy timelines that no longer wait for their turn."""
         self._failures: Counter[str] = Counter()
         self._problems: dict[str, str] = {}
         self._not_before_ms: dict[str, int] = {}
@@ -145,7 +151,9 @@ class ScheduleDispatcher(Listener):
         self._places_of_retries = asyncio.Semaphore(RETRIES_AT_ONCE_MAX)
         self._timeline_size_bytes_max = TIMELINE_SIZE_BYTES_MAX
         self.delivered_count = 0
-        self.firing = Firing(runtime, send=self._send, take_producer_id=ids.take, image=image, turns=turns)
+        self.firing = Firing(
+            runtime, send=self._send, take_producer_id=ids.take, image=image, turns=turns, access=access
+        )
         runtime.listen(self)
 
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:
@@ -212,6 +220,7 @@ class ScheduleDispatcher(Listener):
             served = list(self._served())
             share = MEMORY_SIZE_BYTES_MAX // max(1, sum(not is_recurring(item.name) for item in served))
             self._timeline_size_bytes_max = max(TIMELINE_SIZE_BYTES_MIN, min(TIMELINE_SIZE_BYTES_MAX, share))
+            self._limit_memory(served, share)
             pause_ms = LOOK_INTERVAL_MS
             for count, item in enumerate(served, 1):
                 pause_ms = min(pause_ms, self._look_at(item))
@@ -226,6 +235,23 @@ class ScheduleDispatcher(Listener):
                     async with asyncio.timeout((pause_ms - tick_ms) / 1000):
                         await self._woken.wait()
 
+    def _limit_memory(self, served: list[_Served], share_bytes: int) -> None:
+        """`trim` leaves each timeline a minimum, which is too much if there are many. Only large holders give way."""
+        if sum(item.timeline.size_bytes for item in served) > MEMORY_SIZE_BYTES_MAX:
+            for _, name, timeline in served:
+                if timeline.size_bytes > share_bytes and name not in self._working:
+                    timeline.unload()
+
+    def _may_write(self, topic: str, author: str) -> bool:
+        return self._access.author_denial(author, Operation.WRITE_TOPIC, topic, "scheduled record") is None
+
+    def _review_denials(self, timeline: Timeline) -> None:
+        topic = self._image().topics.get(partition_of_timeline(timeline.name).topic_id)
+        if topic is None or not timeline.counts.pending:
+            timeline.denied_authors = frozenset()
+        elif any(self._access.author_may(one, Operation.WRITE_TOPIC, topic.name) for one in timeline.denied_authors):
+            timeline.retry_denied()
+
     def _look_at(self, item: _Served) -> int:
         """Begin what is to do for a timeline; returns after how many milliseconds to look again."""
         shard, name, timeline = item
@@ -239,6 +265,8 @@ class ScheduleDispatcher(Listener):
             return LOOK_INTERVAL_MS
         if name in self._busy or self._clock.monotonic_ms() < self._not_before_ms.get(name, 0):
             return TICK_MS
+        if timeline.denied_authors:
+            self._review_denials(timeline)
         if self._has_work(name, timeline):
             self._busy.add(name)
             self._scope.spawn(self._work(item), name=f"timeline-{name}")
@@ -290,6 +318,7 @@ class ScheduleDispatcher(Listener):
         _, name, timeline = item
         try:
             async with self._places_of_retries if self._failures[name] else self._places:
+                self._working.add(name)
                 while self._is_served(item) and self._has_work(name, timeline):
                     await self._do_next(item)
                     self._clear_failures(name)
@@ -297,6 +326,7 @@ class ScheduleDispatcher(Listener):
             self._put_off(name, error)
         finally:
             self._busy.discard(name)
+            self._working.discard(name)
             if not self._is_served(item):
                 self._clear_failures(name)
 
@@ -353,12 +383,17 @@ class ScheduleDispatcher(Listener):
         if topic is None:
             raise UnknownTopicId("the topic is not yet in this broker's metadata", topic_id=partition.topic_id.hex())
         room = room_of(TopicConfig.from_overrides(topic.config))
+        if is_guarded := not self._image().rights.is_open:
+            may_write, fits = partial(self._may_write, topic.name), room.fits
+            room = room._replace(fits=lambda content: may_write(author_in(content)) and fits(content))
         new_id = await self._ids.take() if timeline.producer is None else None
         compose = self._coordinator.compose
         terms = Terms(wall_ms, room, new_id)
         flight = await self._runtime.submit(
             name, lambda entity, *now: compose(entity, terms, *now), timeout_ms=SUBMIT_TIMEOUT_MS
         )
+        if is_guarded:
+            timeline.skip_denied(wall_ms, may_write)
         if flight is None and timeline.due_count(wall_ms):
             raise InvalidRecord("the topic's configuration rejects all of the scheduled records that are due")
         while flight is not None:

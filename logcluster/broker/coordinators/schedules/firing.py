@@ -8,8 +8,10 @@ from typing import Final, TypeVar
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.contents import occurrence_content, partition_for, room_of
 from logcluster.broker.coordinators.schedules.timetables import timetable_of
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.schedules import recurring
+from logcluster.core.coordinators.schedules.authorship import author_in
 from logcluster.core.coordinators.schedules.coordinator import RECORD_OVERHEAD_BYTES
 from logcluster.core.coordinators.schedules.records import Definition, Flight, TimelineRecord, schedule_name, time_of
 from logcluster.core.coordinators.schedules.timeline import Timeline
@@ -49,7 +51,9 @@ class Firing:
         take_producer_id: Callable[[], Awaitable[int]],
         image: Callable[[], MetadataImage],
         turns: LoopBudget,
+        access: Access,
     ) -> None:
+        self._access = access
         self._runtime = runtime
         self._send = send
         self._take_producer_id = take_producer_id
@@ -100,6 +104,7 @@ class Firing:
 
     async def _fire(self, timeline: Timeline, definition: Definition, wall_ms: int) -> None:
         name, topic = schedule_name(timeline.name), self._topic(definition.topic_id)
+        self._access.check_author(author_in(definition.content), Operation.WRITE_TOPIC, topic.name, "schedule")
         room = room_of(TopicConfig.from_overrides(topic.config))
         sample = occurrence_content(definition.content, name, wall_ms)
         if not room.fits(sample):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, InternalTopic
@@ -10,6 +10,7 @@ from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.contents import encode_contents
 from logcluster.broker.coordinators.schedules.stored import StoredTimelines
 from logcluster.core.coordinators.machine import Result
+from logcluster.core.coordinators.schedules.authorship import author_prefix, without_author
 from logcluster.core.coordinators.schedules.coordinator import Look, ScheduleCoordinator
 from logcluster.core.coordinators.schedules.records import LAST_KEY, Counts, TimelineRecord, time_of, timeline_name
 from logcluster.core.coordinators.schedules.timeline import Timeline
@@ -99,7 +100,9 @@ class LocalScheduleHost:
             raise UnknownTopicId(f"the topic ID in the request does not match the current ID of topic {named.topic!r}")
         return TopicIdPartition(topic.topic_id, named.partition), topic
 
-    async def schedule(self, named: NamedPartition, schedules: Sequence[NewSchedule], *, timeout_ms: int) -> None:
+    async def schedule(
+        self, named: NamedPartition, schedules: Sequence[NewSchedule], *, author: str = "", timeout_ms: int
+    ) -> None:
         """Keep records; answered when they are committed. Asked again, it changes nothing.
 
         Raises:
@@ -117,7 +120,6 @@ class LocalScheduleHost:
         if latest_ms > self._clock.now_ms() + SCHEDULE_AHEAD_MS_MAX:
             raise InvalidRequest("a record can be scheduled at most one year ahead", deliver_at_ms=latest_ms)
         contents = encode_contents([record for _, record in schedules], config)
-        records = list(zip(keys, contents, strict=True))
         size_bytes = sum(map(len, contents))
         if size_bytes > SCHEDULED_SIZE_BYTES_MAX:
             raise MessageTooLarge(
@@ -125,10 +127,22 @@ class LocalScheduleHost:
                 f"{SCHEDULED_SIZE_BYTES_MAX} bytes",
                 size_bytes=size_bytes,
             )
+        records = list(zip(keys, contents, strict=True))
+        for index, part in enumerate(_with_author(records, author) if author else [records]):
+            try:
+                await self._store(partition, part, timeout_ms)
+            except LogClusterError as error:
+                if index and error.definite:
+                    raise RequestTimedOut(f"only some of the records were scheduled: {error.message}") from error
+                raise
+
+    async def _store(
+        self, partition: TopicIdPartition, records: Sequence[tuple[bytes, bytes]], timeout_ms: int
+    ) -> None:
         decide = self._coordinator.schedule
         await self._ask(
             timeline_name(partition),
-            keys,
+            [key for key, _ in records],
             lambda timeline, look, *now: self._if_writable(partition, decide(timeline, records, look, *now)),
             timeout_ms=timeout_ms,
         )
@@ -205,7 +219,9 @@ class LocalScheduleHost:
             if token is timeline.recent.token:
                 found = sorted(timeline.merge(after, page, end).items())
                 if found or end == LAST_KEY:
-                    return ScheduleListing(found[:count_max], counts.pending)
+                    return ScheduleListing(
+                        [(key, without_author(one)) for key, one in found[:count_max]], counts.pending
+                    )
                 after = end  # all of these were cancelled a moment ago
             self._check_deadline(deadline_ms)
 
@@ -243,6 +259,20 @@ class LocalScheduleHost:
             raise RequestTimedOut(
                 "the request timed out because the coordinator's state kept changing while it was read"
             )
+
+
+def _with_author(records: Iterable[tuple[bytes, bytes]], author: str) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Add the author to each record, and split them if they then exceed one batch of the coordinator."""
+    prefix, size_bytes = author_prefix(author), 0
+    part: list[tuple[bytes, bytes]] = []
+    for key, content in records:
+        stored = prefix + content
+        if part and size_bytes + len(stored) > SCHEDULED_SIZE_BYTES_MAX:
+            yield part
+            part, size_bytes = [], 0
+        part.append((key, stored))
+        size_bytes += len(stored)
+    yield part
 
 
 def _count(timeline: Timeline, _now_ms: int, _wall_ms: int) -> Result[TimelineRecord, Counts]:

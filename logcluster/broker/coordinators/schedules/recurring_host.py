@@ -14,8 +14,10 @@ from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.contents import encode_recurring_content
 from logcluster.broker.coordinators.schedules.timetables import timetable_of
+from logcluster.broker.requests.pools import Pools
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.schedules import recurring
+from logcluster.core.coordinators.schedules.authorship import author_in, author_prefix, without_author
 from logcluster.core.coordinators.schedules.records import (
     RECURRING_PREFIX,
     Definition,
@@ -94,24 +96,34 @@ class RecurringHost(Listener):
         image: Callable[[], MetadataImage],
         problem_of: Callable[[str], str],
         turns: LoopBudget,
+        pools: Pools,
     ) -> None:
+        self._pools = pools
         self._runtime = runtime
         self._topic = topic
         self._image = image
         self._problem_of = problem_of
         self._turns = turns
         self._counts: RecurringCounts | None = None
-        """None until a limit is checked in this leadership."""
+        """None until a schedule changes or fires in this leadership."""
         runtime.listen(self)
 
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:
         """Another leader may change the schedules, or has done so."""
+        if self._counts is not None:
+            self._counts.close()
         self._counts = None
 
     def on_committed(self, shard: TopicPartition, key: str, entity: Any, result: Result[Any, Any]) -> None:
         """A schedule may have been deleted, forgotten or restored."""
-        if self._counts is not None and is_recurring(key):
-            self._counts.update(entity)
+        if is_recurring(key):
+            with suppress(LogClusterError):  # the shard has left this broker
+                self._current_counts().update(entity)
+
+    def _current_counts(self) -> RecurringCounts:
+        if self._counts is None:
+            self._counts = RecurringCounts(self._timelines(), self._pools["recurring_schedules"], self._pools.report)
+        return self._counts
 
     async def locate(self, *, existing_only: bool) -> CoordinatorAddress:
         """The coordinator. Unless `existing_only`, creates the internal topic if necessary.
@@ -129,24 +141,36 @@ class RecurringHost(Listener):
         return self._topic.coordinator_of(RECURRING_PREFIX)
 
     async def create(
-        self, request: pb.CreateRecurringScheduleRequest, *, admit: Callable[[str | None], None], timeout_ms: int
+        self,
+        request: pb.CreateRecurringScheduleRequest,
+        *,
+        admit: Callable[[str | None], None],
+        author: str = "",
+        may_write: Callable[[str], bool] = lambda _: True,
+        timeout_ms: int,
     ) -> tuple[Reading, bool]:
         """Create or replace a schedule. Returns it, and whether this request changed it.
 
         Args:
             admit: called before a change with the topic of the schedule that is replaced, if any. It may raise.
+            may_write: whether an author may write to the topic. If the current one may not, `author` takes over.
 
         Raises:
             LogClusterError: the definition is invalid, a limit is reached, or as `recurring.create`.
         """
         self._image().check_feature_level(RECURRING_SCHEDULES_LEVEL, "recurring schedules")
         name = _timeline_name(request.name)
-        creation = recurring.Creation(self._definition(request), request.replace, request.version, request.read_at_ms)
+        wanted = self._definition(request)
+        signed = wanted._replace(content=author_prefix(author) + wanted.content)
         is_counted = False
 
         def decide(timeline: Timeline, _now_ms: int, wall_ms: int) -> Result[TimelineRecord, tuple[Reading, bool]]:
             nonlocal is_counted
             old = self._state(timeline)
+            creation = recurring.Creation(signed, request.replace, request.version, request.read_at_ms)
+            if old is not None and timeline.definition is not None and old.definition == wanted:
+                is_valid = may_write(author_in(timeline.definition.content))
+                creation = creation._replace(definition=timeline.definition if is_valid else signed, replace=True)
             records = recurring.create(timeline, creation, timetable_of, wall_ms, is_orphan=old is None).records
             if not records:
                 return Result(response=(self._read(timeline, wall_ms), False))
@@ -156,13 +180,11 @@ class RecurringHost(Listener):
             changed = Timeline(name)
             for record in records:
                 changed.replay(record)
-            if old is None or old.definition.topic_id != creation.definition.topic_id:
-                if self._counts is None:
-                    self._counts = RecurringCounts(self._timelines())
-                self._counts.check_room(name, creation.definition.topic_id)
-                # Other requests are decided before these records are appended.
-                self._counts.update(changed)
-                is_counted = True
+            counts = self._current_counts()
+            counts.check_room(name, creation.definition)
+            # Other requests are decided before these records are appended.
+            counts.update(changed)
+            is_counted = True
             return Result(records=records, response=(self._read(changed, wall_ms), True))
 
         try:
@@ -244,6 +266,7 @@ class RecurringHost(Listener):
         name, definition = timeline.name, timeline.definition
         if definition is None or (topic := self._topic_name(definition.topic_id)) is None:
             return None
+        definition = definition._replace(content=without_author(definition.content))
         return ScheduleState(schedule_name(name), topic, definition, timeline.progress, self._problem_of(name))
 
     def _topic_name(self, topic_id: TopicId) -> str | None:

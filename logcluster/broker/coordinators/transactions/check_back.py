@@ -20,6 +20,7 @@ from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.prepared import PreparedTransactions, next_question_ms
 from logcluster.core.coordinators.transactions.records import PreparedRecord, PreparedValue
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.probes import probe
@@ -43,6 +44,11 @@ class Undecided(NamedTuple):
     shard: int
     due_ms: int | None
     """When to ask (monotonic); None: never again."""
+
+
+def memory_of(token: str, value: PreparedValue) -> int:
+    """Estimate what an undecided transaction keeps in memory. Its records are in the store."""
+    return 600 + len(token) + len(value.user) + sum(150 + len(topic) for topic, _ in value.topic_sizes)
 
 
 class _Name:
@@ -79,7 +85,9 @@ class CheckBacks(Listener):
         codec: TransactionRecordCodec,
         clock: Clock,
         scope: TaskScope,
+        pool: Pool,
     ) -> None:
+        self._pool = pool
         self._prepared = prepared
         self._runtime = runtime
         self._codec = codec
@@ -194,7 +202,7 @@ class CheckBacks(Listener):
     def _note(self, token: str, shard: int, value: PreparedValue | None) -> None:
         """A prepared transaction is like this now."""
         if value is None or value.outcome is not None:
-            self._undecided.pop(token, None)
+            self._forget(token)
             return
         question_ms = next_question_ms(value, self._prepared.settings)
         due_ms: int | None = None
@@ -204,7 +212,13 @@ class CheckBacks(Listener):
             due_ms = self._clock.monotonic_ms() + max(0, delay_ms)
         self._plan(token, Undecided(value, shard, due_ms))
 
+    def _forget(self, token: str) -> None:
+        if (item := self._undecided.pop(token, None)) is not None:
+            self._pool.add(item.value.user, -memory_of(token, item.value))
+
     def _plan(self, token: str, item: Undecided) -> None:
+        self._forget(token)
+        self._pool.add(item.value.user, memory_of(token, item.value))
         self._undecided[token] = item
         asked = self._names.get(name_of(token))
         if asked is not None and item.due_ms is not None:
@@ -242,7 +256,7 @@ class CheckBacks(Listener):
     def _leave(self, shard: int) -> None:
         self._changed.pop(shard, None)
         for token in [token for token, item in self._undecided.items() if item.shard == shard]:
-            del self._undecided[token]
+            self._forget(token)
         for asked in self._names.values():
             if asked.shard == shard:
                 for waiter in asked.waiting:

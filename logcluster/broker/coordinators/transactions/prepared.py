@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
-from logcluster.broker.coordinators.transactions.check_back import CheckBacks
+from logcluster.broker.coordinators.transactions.check_back import CheckBacks, memory_of
 from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
@@ -15,10 +15,11 @@ from logcluster.core.coordinators.transactions.prepared import (
     check_token,
     next_question_ms,
 )
-from logcluster.core.coordinators.transactions.records import PreparedValue, TransactionRecord
+from logcluster.core.coordinators.transactions.records import PreparedRecord, PreparedValue, TransactionRecord
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import check_writable
+from logcluster.core.rights.pools import Pool
 from logcluster.model.transactions import Outcome
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
@@ -41,11 +42,13 @@ class LocalPreparedHost:
         image: Callable[[], MetadataImage],
         clock: Clock,
         scope: TaskScope,
+        pool: Pool,
     ) -> None:
+        self._pool = pool
         self._image = image
         self._prepared = PreparedTransactions(coordinator)
         self._runtime = runtime
-        self.check_backs = CheckBacks(self._prepared, runtime, codec=codec, clock=clock, scope=scope)
+        self.check_backs = CheckBacks(self._prepared, runtime, codec=codec, clock=clock, scope=scope, pool=pool)
 
     async def prepare(
         self,
@@ -54,6 +57,7 @@ class LocalPreparedHost:
         record_count: int,
         *,
         topic_sizes: Sequence[tuple[str, int]] = (),
+        user: str = "",
         timeout_ms: int,
     ) -> None:
         """Put records aside. Raises: as `PreparedTransactions.prepare`, `check_token` and `CoordinatorRuntime.submit`.
@@ -66,7 +70,13 @@ class LocalPreparedHost:
             if entity.prepared is None:
                 for topic, _ in topic_sizes:
                     check_writable(self._image().topic_by_name(topic))
-            return self._prepared.prepare(entity, content, record_count, now_ms, wall_ms, topic_sizes=topic_sizes)
+            result = self._prepared.prepare(
+                entity, content, record_count, now_ms, wall_ms, topic_sizes=topic_sizes, user=user
+            )
+            for record in result.records:
+                if isinstance(record, PreparedRecord) and record.value is not None:
+                    self._pool.check(user, memory_of(token, record.value))
+            return result
 
         await self._runtime.submit(token, decide, timeout_ms=timeout_ms)
 

@@ -33,7 +33,7 @@ from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.controller.requests import AlterGroupConfig, AlterSettings, AlterTopicConfig, DeleteTopics
 from logcluster.core.controller.rights_requests import ImportRights
 from logcluster.core.metadata.config_keys import ConfigKey
-from logcluster.core.metadata.group_config import keys_of
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
 from logcluster.model.caller import Caller
@@ -148,6 +148,8 @@ class AdminRequests:
                 and (count := operation.partition_mutations(request, self._loader.image))
             ):
                 self._quotas.changing(caller, count)
+            if isinstance(request, AlterGroupConfig):
+                request = self._with_author(caller, request)
         if isinstance(request, ImportRights):
             request = replace(request, principal=(origin or caller).principal)
         is_late: Callable[[], bool] = bool
@@ -169,6 +171,13 @@ class AdminRequests:
         if not is_forwarded:
             await self._wait_for(lambda image: is_dry_run or operation.is_visible(request, result, image))
         return result
+
+    def _with_author(self, caller: Caller, request: AlterGroupConfig) -> AlterGroupConfig:
+        values = {key: value for key, value in request.set_values.items() if key != DEAD_LETTER_AUTHOR_KEY}
+        if values.get(DEAD_LETTER_TOPIC_KEY) and (author := self._access.author_of_definition(caller)):
+            values[DEAD_LETTER_AUTHOR_KEY] = author
+        unset_keys = tuple(key for key in request.unset_keys if key != DEAD_LETTER_AUTHOR_KEY)
+        return replace(request, set_values=values, unset_keys=unset_keys)
 
     async def _wait_for(self, condition: Callable[[MetadataImage], bool]) -> MetadataImage:
         await self._loader.wait_until(condition, timeout_ms=LOCAL_METADATA_TIMEOUT_MS)

@@ -36,6 +36,7 @@ from logcluster.core.controller.requests import (
     TopicResult,
 )
 from logcluster.core.controller.topics import PARTITIONS_DEFAULT
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.errors import (
@@ -306,7 +307,8 @@ CREATE_PARTITIONS: Final = AdminOperation[CreatePartitions, TopicResult](
 
 
 def _settings(request: AlterTopicConfig | AlterGroupConfig) -> dict[str, object]:
-    return {**request.set_values, **dict.fromkeys(request.unset_keys)}
+    values = {key: value for key, value in request.set_values.items() if key != DEAD_LETTER_AUTHOR_KEY}
+    return {**values, **dict.fromkeys(request.unset_keys)}
 
 
 def _has_changes(config: Mapping[str, str], request: AlterTopicConfig | AlterGroupConfig) -> bool:

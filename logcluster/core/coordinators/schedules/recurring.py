@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from logcluster.core.coordinators.machine import Result
+from logcluster.core.coordinators.schedules.authorship import without_author
 from logcluster.core.coordinators.schedules.coordinator import END_REMEMBERED_MS
 from logcluster.core.coordinators.schedules.records import (
     ID_SIZE_BYTES,
@@ -122,6 +123,7 @@ def create(
         probe("schedules.recurring.outdated")
         raise ScheduleChanged(f"schedule {name!r} has changed since the request was made")
     if old is not None and not creation.replace:
+        old, new = (one._replace(content=without_author(one.content)) for one in (old, new))
         raise ScheduleAlreadyExists(f"schedule {name!r} already exists with a different {_differences(old, new)}")
     version = max(before.version + 1, wall_ms)
     if old is None:

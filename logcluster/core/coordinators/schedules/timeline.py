@@ -9,10 +9,11 @@ the start of `order`.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from logcluster.core.coordinators.machine import Entity
+from logcluster.core.coordinators.schedules.authorship import author_in
 from logcluster.core.coordinators.schedules.recent import RecentStates
 from logcluster.core.coordinators.schedules.records import (
     FIRST_KEY,
@@ -38,6 +39,7 @@ RECORD_OVERHEAD_BYTES: Final = 300
 """What Python needs for a record in memory, beside its content."""
 READ_AHEAD_MS: Final = 10_000
 """Records are read from the store so long before they are due."""
+_NOBODY: Final[frozenset[str]] = frozenset()
 
 
 class Timeline(Entity[TimelineRecord]):
@@ -49,6 +51,7 @@ class Timeline(Entity[TimelineRecord]):
         producer_destination: the partition in which a recurring schedule has used `producer`.
         definition, progress: the state of a recurring schedule, which has no waiting records.
         size_bytes: the approximate memory use of `contents`.
+        denied_authors: the authors of due records that were left in the store, although they precede `read_to`.
     """
 
     def __init__(self, name: str) -> None:
@@ -64,6 +67,8 @@ class Timeline(Entity[TimelineRecord]):
         self.read_to = LAST_KEY
         self.recent = RecentStates()
         self.size_bytes = 0
+        self.denied_authors: frozenset[str] = _NOBODY
+        self._read_ahead_ms = READ_AHEAD_MS
 
     # -- entity ------------------------------------------------------------------------------------------------------
 
@@ -128,13 +133,13 @@ class Timeline(Entity[TimelineRecord]):
 
     def next_due_ms(self) -> int:
         """When the next record has to come, or the next ones have to be read; wall clock."""
-        return time_of(self.order[0]) if self.order else time_of(self.read_to) - READ_AHEAD_MS
+        return time_of(self.order[0]) if self.order else time_of(self.read_to) - self._read_ahead_ms
 
     def wants_page(self, wall_ms: int, *, size_bytes_max: int) -> bool:
         """Is it time to read what comes next?"""
         if self.read_to == LAST_KEY or self.size_bytes > size_bytes_max // 2:
             return False
-        return time_of(self.read_to) <= wall_ms + READ_AHEAD_MS
+        return time_of(self.read_to) <= wall_ms + self._read_ahead_ms
 
     def take_page(self, token: object, after: bytes, page: Sequence[tuple[bytes, bytes]], end: bytes) -> bool:
         """Take over what the store has in `(after, end]`; False, and nothing done, if it has been overtaken.
@@ -148,6 +153,7 @@ class Timeline(Entity[TimelineRecord]):
         for key, content in found.items():
             self._keep(key, content)
         self.read_to = end
+        self._read_ahead_ms = READ_AHEAD_MS
         return True
 
     def merge(self, after: bytes, page: Sequence[tuple[bytes, bytes]], end: bytes) -> dict[bytes, bytes]:
@@ -170,6 +176,26 @@ class Timeline(Entity[TimelineRecord]):
             self.size_bytes -= len(self.contents.pop(self.order.pop())) + RECORD_OVERHEAD_BYTES
         if self.order:
             self.read_to = self.order[-1]
+
+    def unload(self) -> None:
+        """Leave all records to the store until the first one is due."""
+        if self.order:
+            self.read_to = schedule_key(time_of(self.order[0]), b"")
+        self.contents, self.order, self.size_bytes, self._read_ahead_ms = {}, [], 0, 0
+
+    def skip_denied(self, wall_ms: int, may_write: Callable[[str], bool]) -> None:
+        """Leave the due records of denied authors to the store, so that they do not keep others out of memory."""
+        authors = {key: author_in(self.contents[key]) for key in self.order[: self.due_count(wall_ms)]}
+        if denied := {author for author in dict.fromkeys(authors.values()) if not may_write(author)}:
+            self.denied_authors |= denied
+            for key, author in authors.items():
+                if author in denied:
+                    self._drop(key)
+
+    def retry_denied(self) -> None:
+        """Read all records from the store again."""
+        self.unload()
+        self.read_to, self.denied_authors = FIRST_KEY, _NOBODY
 
     def check(self) -> None:
         """Check what must hold of records in memory.

@@ -77,6 +77,7 @@ class PreparedTransactions:
         wall_ms: int,
         *,
         topic_sizes: Iterable[tuple[str, int]] = (),
+        user: str = "",
     ) -> Result[TransactionRecord, None]:
         """Put records aside; asked again, it changes nothing.
 
@@ -96,7 +97,7 @@ class PreparedTransactions:
             probe("transactions.prepare.repeated")
             entity.check_undecided()
             return Result(response=None)
-        value = PreparedValue(None, wall_ms, record_count, len(content), 0, wall_ms, _summarised(topic_sizes))
+        value = PreparedValue(None, wall_ms, record_count, len(content), 0, wall_ms, _summarised(topic_sizes), user)
         return Result(
             records=(PreparedRecord(entity.name, value), ContentRecord(entity.name, content)),
             response=None,

@@ -122,6 +122,7 @@ class PreparedValue(NamedTuple):
         asked_count: the number of check-backs so far.
         changed_ms: when it was last prepared, checked back or decided.
         topic_sizes: bytes by topic, for storage quotas; empty if release 0.2.0 wrote the value.
+        user: who is charged for it while it is undecided.
     """
 
     outcome: Outcome | None
@@ -131,6 +132,7 @@ class PreparedValue(NamedTuple):
     asked_count: int
     changed_ms: int
     topic_sizes: tuple[tuple[str, int], ...] = ()
+    user: str = ""
 
 
 class PreparedRecord(NamedTuple):

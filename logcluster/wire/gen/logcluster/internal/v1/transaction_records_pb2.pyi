@@ -214,6 +214,7 @@ class PreparedTransactionValue(_message.Message):
     ASKED_COUNT_FIELD_NUMBER: _builtins.int
     CHANGED_MS_FIELD_NUMBER: _builtins.int
     TOPIC_SIZES_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """"commit", "abort", or empty while undecided."""
     prepared_ms: _builtins.int
@@ -223,6 +224,8 @@ class PreparedTransactionValue(_message.Message):
     asked_count: _builtins.int
     changed_ms: _builtins.int
     """The Unix time of the latest preparation, check-back or decision."""
+    user: _builtins.str
+    """Who is charged for it while it is undecided. From feature level 4."""
     @_builtins.property
     def topic_sizes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedTopicSize]:
         """For storage quotas. Release 0.2.0 does not write it; those records are not counted."""
@@ -237,10 +240,11 @@ class PreparedTransactionValue(_message.Message):
         asked_count: _builtins.int = ...,
         changed_ms: _builtins.int = ...,
         topic_sizes: _abc.Iterable[Global___PreparedTopicSize] | None = ...,
+        user: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_count", b"asked_count", "changed_ms", b"changed_ms", "outcome", b"outcome", "prepared_ms", b"prepared_ms", "record_count", b"record_count", "size_bytes", b"size_bytes", "topic_sizes", b"topic_sizes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_count", b"asked_count", "changed_ms", b"changed_ms", "outcome", b"outcome", "prepared_ms", b"prepared_ms", "record_count", b"record_count", "size_bytes", b"size_bytes", "topic_sizes", b"topic_sizes", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
