@@ -21,6 +21,7 @@ from logcluster.model.abbreviation import NAME_LENGTH_MAX
 from logcluster.model.authors import decode_author, encode_author
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.denials import DENIAL_TYPES, denial, grant_hint, lacks, mqtt_denial
+from logcluster.model.error_reasons import NO_CREDENTIALS
 from logcluster.model.errors import (
     BrokerNotAvailable,
     ClusterAuthorizationFailed,
@@ -486,6 +487,7 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
     if operation is Operation.CONNECT:
         return ClusterAuthorizationFailed(
             "this cluster requires authentication, but the client sent no credentials",
+            reason=NO_CREDENTIALS,
             principal=caller.principal,
             hint="connect as a user, with a password or a token; see docs/security.md",
         )

@@ -127,8 +127,9 @@ def test_clients_that_say_who_they_are_may_connect_and_others_by_a_rule() -> Non
     image = rights()
     access = Access(rights=lambda: image)
     access.check(ALICE, Operation.CONNECT)
-    with pytest.raises(ClusterAuthorizationFailed, match="sent no credentials"):
+    with pytest.raises(ClusterAuthorizationFailed, match="sent no credentials") as refusal:
         access.check(NOBODY, Operation.CONNECT)
+    assert refusal.value.facts["reason"] == "no_credentials"
     image = rights(allow(AclOperation.READ, ResourceType.TOPIC, "news", principal="User:*"))
     access.check(NOBODY, Operation.CONNECT)
 
