@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any
 
+from logcluster.broker.peer_stream import serve_stream
 from logcluster.broker.relay.consuming.durable import DurableConsuming
 from logcluster.broker.relay.consuming.subscribers import Listener
 from logcluster.broker.replication.ports import DirectStream
@@ -34,24 +35,15 @@ class ConsumeServicer(consuming_pb2_grpc.ConsumeServiceServicer):
             stream.write_soon,
             abort=lambda: stream.fail(Disconnected("the leader has ended the link")),
         )
-        is_greeted = False
-
-        def take(payload: bytes | bytearray) -> bool:
-            leader.take(listener, pb.LinkRequest.FromString(bytes(payload)).operations)
-            return True
-
-        def fill() -> None:
-            nonlocal is_greeted
-            events = listener.take_events()
-            if events or not is_greeted:
-                is_greeted = True
-                stream.send_now([pb.LinkResponse(events=events).SerializeToString()])
-
         leader.add(listener)
         try:
-            stream.run_directly(take, fill)
-            async for request in requests:
-                leader.take(listener, request.operations)
+            await serve_stream(
+                stream,
+                requests,
+                pb.LinkRequest,
+                on_frame=lambda frame: leader.take(listener, frame.operations),
+                take_frame=lambda: pb.LinkResponse(events=listener.take_events()),
+            )
         finally:
             leader.remove(listener)
 

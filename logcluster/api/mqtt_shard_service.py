@@ -7,6 +7,7 @@ from typing import Any
 
 from logcluster.broker.mqtt.host import MqttHost
 from logcluster.broker.mqtt.listeners import ListenerLink
+from logcluster.broker.peer_stream import serve_stream
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb, mqtt_pb2_grpc
 from logcluster.wire.mqtt_link import decode_operations
@@ -28,23 +29,15 @@ class MqttShardServicer(mqtt_pb2_grpc.MqttShardServiceServicer):
         listeners = await self._host.shard(greeting.shard)
         process = greeting.broker_id, greeting.incarnation_id
         link = ListenerLink(process, greeting.link_number, wake=stream.write_soon, abort=stream.fail)
-        is_accepted = False
-
-        def take(payload: bytes | bytearray) -> bool:
-            listeners.take(link, decode_operations(pb.AttachMqttListenerRequest.FromString(bytes(payload)).operations))
-            return True
-
-        def fill() -> None:
-            nonlocal is_accepted
-            if (frame := link.frames.take()) or not is_accepted:
-                is_accepted = True
-                stream.send_now([pb.AttachMqttListenerResponse(events=frame).SerializeToString()])
-
         listeners.add(link)
         try:
-            stream.run_directly(take, fill)
-            async for request in requests:
-                listeners.take(link, decode_operations(request.operations))
+            await serve_stream(
+                stream,
+                requests,
+                pb.AttachMqttListenerRequest,
+                on_frame=lambda frame: listeners.take(link, decode_operations(frame.operations)),
+                take_frame=lambda: pb.AttachMqttListenerResponse(events=link.frames.take()),
+            )
         finally:
             listeners.remove(link)
 

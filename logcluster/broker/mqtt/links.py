@@ -2,30 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
 
-import grpc
-
-from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_PAUSE_MS, MqttEnvironment
+from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironment
 from logcluster.broker.mqtt.frames import FrameQueue
+from logcluster.broker.peer_stream import PeerStream
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.inbox import Delivery
 from logcluster.core.mqtt.reasons import MqttError, Reason
-from logcluster.model.errors import LogClusterError
 from logcluster.model.hashing import partition_of
 from logcluster.model.ids import Endpoint
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.wakeups import Interrupter
 from logcluster.wire import mqtt_link as wire
 from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb, mqtt_pb2_grpc
-
-RECONNECT_MS_MIN: Final = 10
-OPEN_TIMEOUT_S: Final = 5.0
 
 OnResponse = Callable[[wire.Response], None]
 
@@ -82,17 +74,17 @@ class Attachment(ABC):
 
 
 class Link:
-    """The stream to one shard."""
+    """The stream to one shard. It implements `StreamHandler`."""
 
     def __init__(self, environment: MqttEnvironment, index: int, scope: TaskScope) -> None:
         self.attachments: dict[int, Attachment] = {}
         self._environment, self._index, self._scope = environment, index, scope
         self._frames: FrameQueue | None = None
         self._reporting: dict[int, None] = {}
-        self._leader_changes = Interrupter()
+        self._stream: PeerStream[pb.AttachMqttListenerResponse] | None = None
+        self._lost_ms = 0
         self._epoch: int | None = None
         self._stream_count = 0
-        self._is_running = False
 
     @property
     def is_open(self) -> bool:
@@ -100,9 +92,9 @@ class Link:
 
     def add(self, attachment: Attachment) -> None:
         self.attachments[attachment.handle] = attachment
-        if not self._is_running and not self._scope.is_closed:
-            self._is_running = True
-            self._scope.spawn(self._run(), name=f"link-{self._index}")
+        if self._stream is None and not self._scope.is_closed:
+            self._stream = PeerStream(self, self._connect, self._environment.clock)
+            self._scope.spawn(self._run(self._stream), name=f"link-{self._index}")
 
     def send(self, operation: wire.Operation) -> None:
         """Send an operation if the link is open."""
@@ -115,45 +107,25 @@ class Link:
             self._frames.wake()
 
     def on_metadata(self) -> None:
-        if self._epoch != self._leader_epoch():
-            self._leader_changes.interrupt()
+        if self._stream is not None and self._epoch != self._leader_epoch():
+            self._epoch = self._leader_epoch()
+            self._stream.reconnect()
 
     def _leader_epoch(self) -> int | None:
         topic = self._environment.metadata.image.topic_by_name(MQTT_SESSIONS_TOPIC)
         return None if topic is None else topic.partitions[self._index].leader_epoch
 
-    async def _run(self) -> None:
-        clock = self._environment.clock
-        pause_ms, lost_ms = 0, clock.monotonic_ms()
-        while self.attachments:
-            self._epoch = self._leader_epoch()
-            try:
-                async with self._leader_changes.guard():
-                    await clock.sleep_ms(pause_ms)
-                    await self._stream()
-            except (grpc.aio.AioRpcError, asyncio.InvalidStateError, LogClusterError, TimeoutError):
-                pause_ms = min(max(2 * pause_ms, RECONNECT_MS_MIN), RETRY_PAUSE_MS)
-            if self._epoch != self._leader_epoch():
-                pause_ms = 0
-            if self._frames is not None:
-                self._frames, self._reporting = None, {}
-                pause_ms, lost_ms = 0, clock.monotonic_ms()
-                for attachment in list(self.attachments.values()):
-                    attachment.on_lost()
-            elif clock.monotonic_ms() - lost_ms >= REQUEST_TIMEOUT_MS:
-                lost_ms = clock.monotonic_ms()
-                error = MqttError(
-                    Reason.SERVER_UNAVAILABLE, f"partition {MQTT_SESSIONS_TOPIC}-{self._index} is unavailable"
-                )
-                for attachment in list(self.attachments.values()):
-                    attachment.on_end(error)
-        self._is_running = False
+    async def _run(self, stream: PeerStream[pb.AttachMqttListenerResponse]) -> None:
+        self._epoch, self._lost_ms = self._leader_epoch(), self._environment.clock.monotonic_ms()
+        try:
+            await stream.run()
+        finally:
+            self._stream = None
 
-    async def _stream(self) -> None:
+    async def _connect(self) -> tuple[object, pb.AttachMqttListenerRequest]:
         environment = self._environment
         leader = await environment.locate(MQTT_SESSIONS_TOPIC, self._index)
         channel = environment.channels.channel(Endpoint(leader.host, leader.lane_port))
-        call: Any = mqtt_pb2_grpc.MqttShardServiceStub(channel).AttachMqttListener()
         self._stream_count += 1
         greeting = pb.AttachMqttListenerRequest(
             shard=self._index,
@@ -161,46 +133,40 @@ class Link:
             incarnation_id=environment.incarnation_id,
             link_number=self._stream_count,
         )
-        try:
-            async with asyncio.timeout(OPEN_TIMEOUT_S) as opening:
-                await call.write(greeting)
-                async for response in call:
-                    if self._frames is None:
-                        opening.reschedule(None)
-                        self._open(call)
-                    self._take(response)
-        except asyncio.CancelledError:
-            task = asyncio.current_task()
-            if task is None or task.cancelling():
-                raise
-            # Otherwise the channel was closed, because the broker has left the cluster or changed its address.
-        finally:
-            call.cancel()
+        return mqtt_pb2_grpc.MqttShardServiceStub(channel).AttachMqttListener(), greeting
 
-    def _open(self, call: Any) -> None:
-        frames = self._frames = FrameQueue(call.write_soon)
+    def is_needed(self) -> bool:
+        return bool(self.attachments)
 
-        def take(payload: bytes) -> bool:
-            if self._frames is frames:
-                self._take(pb.AttachMqttListenerResponse.FromString(payload))
-            return True
-
-        def fill() -> None:
-            if self._frames is not frames:
-                return
-            reporting, self._reporting = self._reporting, {}
-            for handle in reporting:
-                if handle in self.attachments:
-                    self.attachments[handle].report()
-            if frame := frames.take():
-                call.send_now([pb.AttachMqttListenerRequest(operations=frame).SerializeToString()])
-
-        call.run_directly(take, fill)
+    def on_open(self, wake: Callable[[], None]) -> None:
+        self._frames = FrameQueue(wake)
         for attachment in list(self.attachments.values()):
             attachment.on_open()
 
-    def _take(self, response: pb.AttachMqttListenerResponse) -> None:
-        for event in wire.decode_events(response.events) if response.events else ():
+    def on_lost(self) -> None:
+        now_ms = self._environment.clock.monotonic_ms()
+        if self._frames is not None:
+            self._frames, self._reporting, self._lost_ms = None, {}, now_ms
+            for attachment in list(self.attachments.values()):
+                attachment.on_lost()
+        elif now_ms - self._lost_ms >= REQUEST_TIMEOUT_MS:
+            self._lost_ms = now_ms
+            error = MqttError(
+                Reason.SERVER_UNAVAILABLE, f"partition {MQTT_SESSIONS_TOPIC}-{self._index} is unavailable"
+            )
+            for attachment in list(self.attachments.values()):
+                attachment.on_end(error)
+
+    def take_frame(self) -> pb.AttachMqttListenerRequest:
+        assert self._frames is not None
+        reporting, self._reporting = self._reporting, {}
+        for handle in reporting:
+            if handle in self.attachments:
+                self.attachments[handle].report()
+        return pb.AttachMqttListenerRequest(operations=self._frames.take())
+
+    def on_frame(self, frame: pb.AttachMqttListenerResponse) -> None:
+        for event in wire.decode_events(frame.events) if frame.events else ():
             attachment = self.attachments.get(event.handle)
             if attachment is None:
                 continue

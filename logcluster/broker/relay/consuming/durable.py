@@ -7,9 +7,9 @@ import contextlib
 from collections.abc import Callable
 from functools import partial
 from itertools import count
-from typing import Any
 
 from logcluster.broker.metadata.pauses import late_request
+from logcluster.broker.peer_stream import PeerStream
 from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.relay.consuming.attachment import Attachment
 from logcluster.broker.relay.consuming.environment import Environment
@@ -26,7 +26,7 @@ from logcluster.model.errors import BrokerNotAvailable, LogClusterError, Precond
 from logcluster.model.ids import Endpoint, TopicId
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.runtime.turn_end import TurnEnd
-from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
+from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb, consuming_pb2_grpc
 
 
 class DurableConsuming:
@@ -229,21 +229,22 @@ class DurableConsuming:
         environment = self._environment
         to_listener = _OncePerTurn(environment.turn_end, lambda: link.on_events(listener.take_events()))
         listener = Listener(environment.broker_id, environment.incarnation_id, to_listener, abort=lambda: None)
-        link.open(_OncePerTurn(environment.turn_end, lambda: self.leader.take(listener, link.take_operations())))
+        link.on_open(_OncePerTurn(environment.turn_end, lambda: self.leader.take(listener, link.take_operations())))
 
     async def _run_link(self, leader_id: int, link: Link) -> None:
-        environment = self._environment
-        greeting = pb.LinkRequest(broker_id=environment.broker_id, incarnation_id=environment.incarnation_id)
         try:
-            await link.run(partial(self._channel, leader_id), greeting, environment.clock)
+            await PeerStream(link, partial(self._connect, leader_id), self._environment.clock).run()
         finally:
             del self._links[leader_id]
 
-    def _channel(self, broker_id: int) -> Any:
-        broker = self._environment.loader.image.brokers.get(broker_id)
+    async def _connect(self, broker_id: int) -> tuple[object, pb.LinkRequest]:
+        environment = self._environment
+        broker = environment.loader.image.brokers.get(broker_id)
         if broker is None:
             raise BrokerNotAvailable(broker_id=broker_id)
-        return self._environment.channels.channel(Endpoint(broker.host, broker.lane_port))
+        channel = environment.channels.channel(Endpoint(broker.host, broker.lane_port))
+        greeting = pb.LinkRequest(broker_id=environment.broker_id, incarnation_id=environment.incarnation_id)
+        return consuming_pb2_grpc.ConsumeServiceStub(channel).Link(), greeting
 
     async def await_attachments(self, leader_id: int, metadata_offset: int) -> None:
         """Return when a leader has received the attachments to the queues that it leads as of that offset."""

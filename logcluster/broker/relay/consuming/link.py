@@ -4,20 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Protocol
-
-import grpc
+from typing import Protocol
 
 from logcluster.broker.relay.consuming.messages import Event, Operation, Outbox
-from logcluster.model.errors import LogClusterError
 from logcluster.model.probes import probe
-from logcluster.runtime.clock import Clock
-from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb, consuming_pb2_grpc
-
-RECONNECT_MS_MIN: Final = 10
-RECONNECT_MS_MAX: Final = 250
-STABLE_MS: Final = 1_000
-"""A stream that ends sooner counts as a failed attempt."""
+from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
 
 
 class LinkUser(Protocol):
@@ -36,7 +27,7 @@ class LinkUser(Protocol):
 
 
 class Link:
-    """The operations to one leader, and the events from it.
+    """The operations to one leader, and the events from it. It implements `StreamHandler`.
 
     Attributes:
         users: the attachments whose queues this leader has.
@@ -52,7 +43,10 @@ class Link:
         self._pings: dict[int, asyncio.Future[None]] = {}
         self._ping_count = 0
 
-    def open(self, wake: Callable[[], None]) -> None:
+    def is_needed(self) -> bool:
+        return bool(self.users)
+
+    def on_open(self, wake: Callable[[], None]) -> None:
         """Start sending. `wake` asks the transport to call `take_operations` soon."""
         self.outbox = Outbox(wake)
         for user in list(self.users):
@@ -62,6 +56,7 @@ class Link:
 
     def on_lost(self) -> None:
         """The transport has ended."""
+        probe("relay.consume.link_lost")
         self.outbox = None
         self._buffering.clear()
         attached, self.by_handle = self.by_handle, {}
@@ -73,6 +68,12 @@ class Link:
         if self.outbox is not None and user not in self._buffering:
             self._buffering[user] = None
             self.outbox.wake()
+
+    def take_frame(self) -> pb.LinkRequest:
+        return pb.LinkRequest(operations=self.take_operations())
+
+    def on_frame(self, frame: pb.LinkResponse) -> None:
+        self.on_events(frame.events)
 
     def take_operations(self) -> list[Operation]:
         """Return the operations of the next frame."""
@@ -102,44 +103,3 @@ class Link:
             await waiter
         finally:
             del self._pings[sequence]
-
-    async def run(self, channel: Callable[[], Any], greeting: pb.LinkRequest, clock: Clock) -> None:
-        """Keep a stream to another broker open. Return when it has ended and no queue needs another."""
-        pause_ms = 0
-        while self.users:
-            started_ms = clock.monotonic_ms()
-            try:
-                await self._stream(channel(), greeting)
-            except (grpc.aio.AioRpcError, asyncio.InvalidStateError, LogClusterError):
-                probe("relay.consume.link_lost")
-            if clock.monotonic_ms() - started_ms >= STABLE_MS:
-                pause_ms = 0
-            await clock.sleep_ms(pause_ms)
-            pause_ms = min(max(2 * pause_ms, RECONNECT_MS_MIN), RECONNECT_MS_MAX)
-
-    async def _stream(self, channel: Any, greeting: pb.LinkRequest) -> None:
-        call: Any = consuming_pb2_grpc.ConsumeServiceStub(channel).Link()
-
-        def take(payload: bytes) -> bool:
-            self.on_events(pb.LinkResponse.FromString(payload).events)
-            return True
-
-        def fill() -> None:
-            if operations := self.take_operations():
-                call.send_now([pb.LinkRequest(operations=operations).SerializeToString()])
-
-        try:
-            await call.write(greeting)
-            async for response in call:
-                if self.outbox is None:
-                    call.run_directly(take, fill)
-                    self.open(call.write_soon)
-                self.on_events(response.events)
-        except asyncio.CancelledError:
-            task = asyncio.current_task()
-            if task is None or task.cancelling():
-                raise
-            # Otherwise the channel was closed, because the broker has left the cluster or changed its address.
-        finally:
-            call.cancel()
-            self.on_lost()
