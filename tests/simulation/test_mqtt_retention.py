@@ -21,7 +21,7 @@ def test_retention_waits_for_a_shard(topic, fault):
         shard = host.keeper if topic == MQTT_RETAINED_TOPIC else host.served[0].shard
         publisher = await cluster.connect("publisher")
         if fault == "uncommitted":
-            shard.writer._commit = lambda _: asyncio.Event().wait()
+            shard.writer._committer.commit = lambda _: asyncio.Event().wait()
         else:
             shard.following.follower.size_bytes = QUEUED_BYTES_MAX
         assert not await publisher.publish("t", b"kept", retain=True)

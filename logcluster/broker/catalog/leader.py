@@ -12,7 +12,7 @@ from logcluster.broker.catalog.feed import Feed
 from logcluster.broker.catalog.reaper import Reaper
 from logcluster.broker.catalog.topics import QueueTopics
 from logcluster.broker.catalog.writer import Writer
-from logcluster.broker.coordinators.runtime import CoordinatorRuntime
+from logcluster.broker.coordinators.journaled import Committer
 from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, Delete
 from logcluster.core.catalog.records import StoredCatalog, TopicRemoval, is_pending
 from logcluster.core.catalog.rules import CatalogRules
@@ -47,12 +47,11 @@ async def load_rules(environment: CatalogEnvironment, stored: StoredCatalog, seq
 class CatalogLeader:
     """Turns requests into decisions of the rules, and waits for their effects."""
 
-    def __init__(
-        self, environment: CatalogEnvironment, runtime: CoordinatorRuntime, rules: CatalogRules, feed: Feed
-    ) -> None:
+    def __init__(self, environment: CatalogEnvironment, committer: Committer, rules: CatalogRules, feed: Feed) -> None:
         self.feed = feed
         self._metadata = environment.metadata
-        self._writer = Writer(environment, runtime, rules, feed)
+        self._committer = committer
+        self._writer = Writer(environment, committer, rules, feed)
         self._topics = QueueTopics(environment, self._writer)
         self._reaper = Reaper(environment, self._writer)
         self._tasks: list[asyncio.Task[None]] = []
@@ -60,7 +59,7 @@ class CatalogLeader:
     @property
     def problem(self) -> str | None:
         """Why changes are delayed, if that is known."""
-        error = self._writer.problem or self._topics.problem
+        error = self._committer.problem or self._topics.problem
         return None if error is None else error.message
 
     def start(self, scope: TaskScope) -> None:

@@ -1,8 +1,4 @@
-"""Runs the catalog's decisions in order, and commits their records one batch at a time.
-
-The rules change their state before the records are committed. A batch is therefore retried until it is committed or
-the leadership ends, which discards that state. No caller learns a result before then.
-"""
+"""Runs the catalog's decisions in order, and commits their records one batch at a time."""
 
 from __future__ import annotations
 
@@ -11,23 +7,18 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, TypeVar
 
-from logcluster.broker.catalog.environment import RETRY_PAUSE_MS, CatalogEnvironment
+from logcluster.broker.catalog.environment import CatalogEnvironment
 from logcluster.broker.catalog.feed import Feed
-from logcluster.broker.coordinators.runtime import CoordinatorRuntime
-from logcluster.core.catalog.records import CATALOG_KEY, Record
+from logcluster.broker.coordinators.journaled import Committer
+from logcluster.core.catalog.records import Record
 from logcluster.core.catalog.rules import CatalogRules
-from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import LogClusterError, Overloaded
 from logcluster.model.limits import COORDINATOR_QUEUE_LENGTH_MAX
 from logcluster.model.routing.entries import NamedQueue
-from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.wakeups import Signal
 from logcluster.wire.catalog_records import encode_entry
 
-log = get_logger("coordinators")
-
 DECISIONS_PER_BATCH_MAX: Final = 250
-COMMIT_TIMEOUT_MS: Final = 10_000
 
 Outcome = TypeVar("Outcome")
 
@@ -42,17 +33,13 @@ class Writer:
 
     Attributes:
         committed: notified after each batch.
-        problem: why the current batch is not committed yet, if an attempt has failed.
     """
 
-    def __init__(
-        self, environment: CatalogEnvironment, runtime: CoordinatorRuntime, rules: CatalogRules, feed: Feed
-    ) -> None:
+    def __init__(self, environment: CatalogEnvironment, committer: Committer, rules: CatalogRules, feed: Feed) -> None:
         self.state = rules.state
         self.committed = Signal()
-        self.problem: LogClusterError | None = None
         self._clock = environment.clock
-        self._runtime, self._rules, self._feed = runtime, rules, feed
+        self._committer, self._rules, self._feed = committer, rules, feed
         self._waiting: deque[_Decision] = deque()
         self._has_work = Signal()
 
@@ -97,17 +84,7 @@ class Writer:
             await self._clock.sleep_ms(0)
             return
         records = tuple(Record(key, None if entry is None else encode_entry(entry)) for key, entry in batch)
-        result = Result(records=records, response=None)
-        while True:
-            try:
-                await self._runtime.submit(CATALOG_KEY, lambda *_: result, timeout_ms=COMMIT_TIMEOUT_MS)
-                break
-            except LogClusterError as error:
-                if self.problem is None:
-                    log.warning("catalog_change_delayed", error=error.message)
-                self.problem = error
-                await self._clock.sleep_ms(RETRY_PAUSE_MS)
-        self.problem = None
+        await self._committer.commit(records)
         has_new_topics = any(isinstance(entry, NamedQueue) and entry.topic_id for _, entry in batch)
         self._feed.publish(records, has_new_topics=has_new_topics)
 

@@ -6,9 +6,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
-from typing import Final
 
-from logcluster.broker.coordinators.listeners import Listener, ShardState
+from logcluster.broker.coordinators.journaled import JournaledHost
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.mqtt.following import LogAccess
@@ -21,17 +20,14 @@ from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.journal import Effect
 from logcluster.core.mqtt.records import RestoreMark
-from logcluster.model.errors import CoordinatorLoadInProgress, Disconnected, InvalidRequest, NotCoordinator
+from logcluster.model.errors import Disconnected, InvalidRequest
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
 from logcluster.runtime.scope import TaskScope
-from logcluster.runtime.wakeups import Signal
 from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb
 
-LOAD_WAIT_MS: Final = 800
 
-
-class MqttHost(Listener):
+class MqttHost(JournaledHost):
     """Listens to the runtimes of both internal topics, and must be subscribed to the metadata.
 
     Attributes:
@@ -41,31 +37,19 @@ class MqttHost(Listener):
     """
 
     def __init__(self, access: LogAccess, sessions: CoordinatorRuntime, retained: CoordinatorRuntime) -> None:
+        super().__init__(TaskScope("mqtt-host", on_fault=access.environment.on_fault))
         self.access = access
         self.served: dict[int, Listeners] = {}
         self.keeper: RetainedShard | None = None
         self.retained = RetainedClient(access.environment, self.find_retained)
         self._runtimes = {MQTT_SESSIONS_TOPIC: sessions, MQTT_RETAINED_TOPIC: retained}
-        self._scope = TaskScope("mqtt-host", on_fault=access.environment.on_fault)
-        self._states: dict[TopicPartition, ShardState] = {}
-        self._tasks: dict[TopicPartition, asyncio.Task[None]] = {}
         self.dropped_before: Counter[str] = Counter()
         self._restores: dict[TopicPartition, ShardRestore] = {}
         """Each led shard has one, with its writer, whether or not it is being restored."""
         self._restored_with: dict[TopicPartition, bytes] = {}
-        self._changed = Signal()
-        self._is_stopped = False
         access.topics.watch(self._on_topics_changed)
 
-    def on_state(self, shard: TopicPartition, state: ShardState) -> None:
-        self._end(shard)
-        self._states[shard] = state
-        if state == "active" and not self._is_stopped:
-            self._tasks[shard] = self._scope.spawn(self._lead(shard), name=str(shard))
-
-    def _end(self, name: TopicPartition) -> None:
-        if (task := self._tasks.pop(name, None)) is not None:
-            task.cancel()
+    def _unload(self, name: TopicPartition) -> None:
         self._restores.pop(name, None)
         self._restored_with.pop(name, None)
         if name.topic == MQTT_RETAINED_TOPIC:
@@ -76,7 +60,6 @@ class MqttHost(Listener):
             listeners.stop()
             listeners.shard.stop()
             self.dropped_before.update(listeners.shard.sessions.host.dropped)
-        self._changed.notify()
 
     async def _lead(
         self, name: TopicPartition, mark: RestoreMark | None = None, former: asyncio.Task[None] | None = None
@@ -120,36 +103,20 @@ class MqttHost(Listener):
         if self.keeper is not None:
             self.keeper.following.on_topics_changed()
 
-    def _is_led(self, name: TopicPartition) -> bool:
-        return not self._is_stopped and self._states.get(name, "standby") != "standby"
-
-    def _unavailable(self, name: TopicPartition) -> Exception:
-        if self._is_led(name):
-            return CoordinatorLoadInProgress(f"this broker is still loading {name}")
-        return NotCoordinator(f"this broker does not lead {name}")
-
     async def shard(self, index: int) -> Listeners:
         """Return a session shard, and wait briefly if it is loading.
 
         Raises:
             NotCoordinator, CoordinatorLoadInProgress
         """
-        name = TopicPartition(MQTT_SESSIONS_TOPIC, index)
-        await self._changed.until(lambda: index in self.served or not self._is_led(name), LOAD_WAIT_MS)
-        if index not in self.served:
-            raise self._unavailable(name)
-        return self.served[index]
+        return await self._loaded(TopicPartition(MQTT_SESSIONS_TOPIC, index), lambda: self.served.get(index))
 
     async def find_retained(self, request: pb.FindRetainedRequest) -> pb.FindRetainedResponse:
         """Serve `FindRetained`. Raises as `shard`."""
         return await (await self._retained_shard()).find(request)
 
     async def _retained_shard(self) -> RetainedShard:
-        name = TopicPartition(MQTT_RETAINED_TOPIC, 0)
-        await self._changed.until(lambda: self.keeper or not self._is_led(name), LOAD_WAIT_MS)
-        if self.keeper is None:
-            raise self._unavailable(name)
-        return self.keeper
+        return await self._loaded(TopicPartition(MQTT_RETAINED_TOPIC, 0), lambda: self.keeper)
 
     async def release_log(self, request: pb.ReleaseMqttLogRequest) -> pb.ReleaseMqttLogResponse:
         """Serve `ReleaseMqttLog`. Raises as `shard` and `committed`."""
@@ -205,24 +172,13 @@ class MqttHost(Listener):
             return found if found and found.accepted and found.accepted.topic_id == mark.topic_id else None
 
         check_topic()
-        if name in self._tasks and not accepting() and self._restored_with.get(name) != mark.topic_id:
-            former = self._tasks[name]
+        former = await self._loaded(name, lambda: self._tasks.get(name))
+        check_topic()
+        if not accepting() and self._restored_with.get(name) != mark.topic_id:
             self._end(name)
             self._restored_with[name] = mark.topic_id
             self._tasks[name] = self._scope.spawn(self._lead(name, mark, former), name=str(name))
-        await self._changed.until(lambda: accepting() or name not in self._tasks, LOAD_WAIT_MS)
-        if (restore := accepting()) is None:
-            raise self._unavailable(name)
+        restore = await self._loaded(name, accepting)
         check_topic()
         restore.add(mark, restored)
         await self.committed(restore.writer)
-
-    def stop(self) -> None:
-        """End all shards and their links."""
-        self._is_stopped = True
-        for name in list(self._tasks):
-            self._end(name)
-
-    async def close(self) -> None:
-        self.stop()
-        await self._scope.close()

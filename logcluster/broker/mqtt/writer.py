@@ -8,14 +8,11 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from logcluster.broker.coordinators.requests import Request
+from logcluster.broker.coordinators.journaled import Committer
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.store import StateStore
-from logcluster.broker.mqtt.environment import RETRY_PAUSE_MS
-from logcluster.core.coordinators.machine import Result
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.journal import Batch, Effect, Journal
-from logcluster.model.errors import LogClusterError
+from logcluster.core.mqtt.journal import Effect, Journal
 from logcluster.model.limits import KIB, MIB
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
@@ -27,7 +24,6 @@ log = get_logger("mqtt")
 Found = TypeVar("Found")
 Pairs = Iterator[tuple[bytes, bytes]]
 
-COMMIT_TIMEOUT_MS: Final = 10_000
 UNCOMMITTED_BYTES_MAX: Final = 1 * MIB
 UNSTORED_BYTES_MAX: Final = 64 * MIB
 """Above either limit, `room` waits."""
@@ -40,9 +36,15 @@ class ShardWriter:
     """Run `run` in a task that ends with the leadership."""
 
     def __init__(self, shard: Shard, store: StateStore, clock: Clock) -> None:
-        assert shard.leader is not None
         self.shard = shard
-        self._leader, self._store, self._clock = shard.leader, store, clock
+        self._store, self._clock = store, clock
+        name = str(shard.partition.topic_partition)
+        self._committer = Committer(
+            shard,
+            records.ENTITY,
+            clock,
+            on_delay=lambda error: log.warning("mqtt_shard_delayed", partition=name, error=error.message),
+        )
         self._has_changes = asyncio.Event()
         self.journal = Journal(encode_record, self._has_changes.set)
         self._unstored: deque[tuple[int, int, list[Effect]]] = deque()
@@ -57,28 +59,11 @@ class ShardWriter:
             self._has_changes.clear()
             while journal.has_changes:
                 batch = journal.take()
-                await self._commit(batch)
+                await self._committer.commit(tuple(batch.changes))
                 self._unstored.append((self.shard.partition.log.log_end_offset, batch.size_bytes, batch.on_stored))
                 self._unstored_bytes += batch.size_bytes
                 journal.committed()
                 self.note_stored()
-
-    async def _commit(self, batch: Batch) -> None:
-        """Retry until it succeeds. Appending the same changes twice in a row has no effect."""
-        result = Result(records=tuple(batch.changes), response=None)
-        is_logged = False
-        while True:
-            future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            deadline_ms = self._clock.monotonic_ms() + COMMIT_TIMEOUT_MS
-            try:
-                self._leader.submit(Request(records.ENTITY, lambda *_: result, deadline_ms=deadline_ms, future=future))
-                return await future
-            except LogClusterError as error:
-                if not is_logged and self._leader.state == "active":
-                    is_logged = True
-                    partition = str(self.shard.partition.topic_partition)
-                    log.warning("mqtt_shard_delayed", partition=partition, error=error.message)
-                await self._clock.sleep_ms(RETRY_PAUSE_MS)
 
     def discard(self) -> None:
         """Free the changes and effects when the leadership has ended."""
