@@ -63,7 +63,7 @@ LateDelete = Literal["never", "if-free", "always"]
 
 
 class LeaseCounts(NamedTuple):
-    """The unfinished records of a queue. Delayed records beyond the leader's read-ahead count as visible."""
+    """The unfinished records of a queue."""
 
     visible: int
     in_flight: int
@@ -112,6 +112,7 @@ class QueueRecordState:
         priority: from the record's header; 0 if the queue ignored priorities when it began to track the record.
         lease: set while the record is leased. `delivery_count` does not include that delivery.
         owed_to: the targets that lack a routed record which others have stored; empty if that is unknown.
+        page: if set, this is no record but a page of parked ones; see `core.queues.pages`.
     """
 
     offset: int
@@ -132,6 +133,7 @@ class QueueRecordState:
     priority: int = 0
     lease: LeaseTerm | None = None
     owed_to: tuple[str, ...] = ()
+    page: bytes = b""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -55,7 +55,7 @@ class CutBatch(NamedTuple):
     delays: Sequence[tuple[int, int, int]] = ()
 
 
-def cut_batch(data: bytes, header: BatchHeader) -> CutBatch:
+def cut_batch(data: bytes, header: BatchHeader, *, finds_delays: bool = True) -> CutBatch:
     """Cut the batch `data`, whose checksum was looked at.
 
     Raises:
@@ -94,9 +94,13 @@ def cut_batch(data: bytes, header: BatchHeader) -> CutBatch:
         expiries = tuple([(offset, time) for offset, time in zip(offsets, times, strict=True) if time is not None])
     parts = [data[start:end] for start, end in pairwise(ends)]
     key_hashes = [None if key is None else crc32(key) for key in keys]
-    return CutBatch(
-        header, offsets, key_hashes, expiries, parts, _delays(offsets, parts) if _NOT_BEFORE in data else ()
-    )
+    delays = _delays(offsets, parts) if finds_delays and _NOT_BEFORE in data else ()
+    return CutBatch(header, offsets, key_hashes, expiries, parts, delays)
+
+
+def may_have_delays(data: bytes, header: BatchHeader) -> bool:
+    """False if `cut_batch` would certainly find no delay."""
+    return header.codec is not Compression.NONE or _NOT_BEFORE in data
 
 
 def _delays(offsets: Sequence[int], records: Sequence[bytes]) -> list[tuple[int, int, int]]:

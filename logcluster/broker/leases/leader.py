@@ -116,12 +116,15 @@ class LeaseLeader:
     async def count(self, request: pb.CountUnfinishedRequest, timeout_ms: int) -> pb.CountUnfinishedResponse:
         """Count the unfinished records. Cancellation: atomic."""
         queue = self._queues.open(request.queue.group, request.queue)
-        await queue.require_core(timeout_ms=timeout_ms)
-        queue.reader.read_on()  # a record is known to be delayed only when it has been read
+        core = await queue.require_core(timeout_ms=timeout_ms)
+        queue.reader.read_on()
         await queue.changed.until(lambda: not queue.reader.is_reading, READ_WAIT_MS)
+        if not queue.reader.is_reading:
+            await queue.reader.delays.scan(core.waiting.unknown_offset, self._queues.environment.disk)
         counts = await waiting.count(queue, self._queues.environment, timeout_ms=timeout_ms)
         core = await queue.require_core(timeout_ms=timeout_ms)
-        delayed = core.leases.delayed_count(self._clock.now_ms())
+        wall_ms = self._clock.now_ms()
+        delayed = core.leases.delayed_count(wall_ms) + queue.reader.delays.count(core.waiting.unknown_offset, wall_ms)
         return pb.CountUnfinishedResponse(
             visible=max(0, counts.ready - delayed), in_flight=counts.in_flight, delayed=delayed
         )

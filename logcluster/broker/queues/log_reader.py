@@ -27,6 +27,7 @@ from logcluster.broker.queues.reading import (
     read_tail,
     retry_pause_ms,
 )
+from logcluster.broker.queues.unread_delays import UnreadDelays
 from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Portion, RecordWindow
 from logcluster.broker.replication.reads import remote_source
 from logcluster.broker.replication.replica import Replica
@@ -72,6 +73,7 @@ class LogReader:
         self.core: QueuePartitionState | None = None
         self.window = RecordWindow(environment.memory)
         self.gaps = UnreadGaps(replica)
+        self.delays = UnreadDelays(replica)
         self._expiry = expiry
         self._is_retiming = False
         self._replica = replica
@@ -93,6 +95,7 @@ class LogReader:
         """Read no more, and hold nothing."""
         self._is_over = True
         self.window.clear()
+        self.delays = UnreadDelays(self._replica)
         self._expiry.end()
         self.core = self.failure = self.store_failure = self._redelivery_failure = None
         self._on_records = _nothing
@@ -138,10 +141,12 @@ class LogReader:
         core = self.core
         if core is None:
             return
+        self.delays.forget_below(core.waiting.unknown_offset)
         if self.window.size_bytes and self._expiry.is_topics_queue and not (core.has_sessions or core.leases.count):
             self.window.clear()  # it can stay loaded for days, and must not displace the records of busy queues
         elif self.window.size_bytes:
-            self.window.follow(self.window.generation, min(core.unfinished(0, 1), default=core.read_offset))
+            first = core.unfinished(0, 1, includes_parked=False)
+            self.window.follow(self.window.generation, min(first, default=core.read_offset))
         if self._expiry.is_outdated and not self._is_retiming:
             self._is_retiming, core.message_ttl_ms = True, -1
             core.rescan()
@@ -277,8 +282,7 @@ class LogReader:
             if core.priorities is not None and not await self._scan_read(core, core.priorities, batch):
                 return
             begin = bisect_left(cut.offsets, core.read_offset)
-            if batch.waiting_count:
-                self.window.add(batch)
+            parked_count = core.parked.count
             expiries, graced = self._expiry.of_unread(cut, core)
             core.add(
                 cut.offsets[begin:],
@@ -288,6 +292,9 @@ class LogReader:
                 delays=cut.delays,
                 wall_ms=self._environment.clock.now_ms() if cut.delays else 0,
             )
+            batch.waiting_count -= core.parked.count - parked_count
+            if batch.waiting_count > 0:
+                self.window.add(batch)
             core.expire_after_delivery(graced)
             self._on_records()
         if not self._is_over and core.read_offset < read.next_offset:
@@ -351,18 +358,20 @@ class LogReader:
             self._record_size_bytes = 2 * read.size_bytes  # to pass a large aborted transaction in few reads
         return read
 
-    async def _cut(self, stored: StoredBatch) -> HeldBatch:
+    async def _cut(self, stored: StoredBatch, *, finds_delays: bool = True) -> HeldBatch:
         """Cut a batch in a turn that has room for it, or off the event loop if it is large."""
         turns = self._environment.turns
         header, data, _ = stored
         is_plain = header.codec is Compression.NONE
         size_bytes_max = CUT_AT_ONCE_SIZE_BYTES_MAX if is_plain else COMPRESSED_AT_ONCE_SIZE_BYTES_MAX
         if len(data) > size_bytes_max:
-            return await self._environment.disk.run(lambda: HeldBatch(stored, cut_batch(data, header)))
+            return await self._environment.disk.run(
+                lambda: HeldBatch(stored, cut_batch(data, header, finds_delays=finds_delays))
+            )
         if turns.is_full:
             await turns.next()
         turns.spend(header.record_count + len(data) // KIB)
-        return HeldBatch(stored, cut_batch(data, header))
+        return HeldBatch(stored, cut_batch(data, header, finds_delays=finds_delays))
 
     async def take(self, offsets: Sequence[int]) -> tuple[list[Portion], list[int], Sequence[int]]:
         """Find the records at these ascending offsets.
@@ -524,7 +533,7 @@ class LogReader:
             header = stored.header
             wanted = offsets[bisect_left(offsets, header.base_offset) : bisect_right(offsets, header.last_offset)]
             if wanted:
-                batch = await self._cut(stored)
+                batch = await self._cut(stored, finds_delays=False)
                 held = frozenset(batch.cut.offsets)
                 chosen = [offset for offset in wanted if offset in held]
                 if chosen:

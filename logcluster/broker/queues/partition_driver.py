@@ -25,6 +25,7 @@ from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_
 from logcluster.broker.queues.timer import DeadlineTimer
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.core.metadata.feature_levels import PARKING_LEVEL
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.ended_records import Decision
 from logcluster.core.queues.queue_partition import QueuePartitionState
@@ -172,6 +173,7 @@ class QueuePartitionDriver:
             first_partition_count=beginning.first_partition_count,
             idle_ms_max=environment.idle_ms_max,
         )
+        self._allow_parking(core)
         self._expiry.resume(core)
         self._follow_time(core)
         self.reader.core = core
@@ -227,8 +229,8 @@ class QueuePartitionDriver:
             self.reader.read_on()
 
     def _lacks_head(self) -> bool:
-        """Whether to read on without workers, because the next record may have to expire."""
-        return self._expiry.is_topics_queue and self.core is not None and not self.core.waiting.read_count
+        """Whether to read on without workers, because the next record may have to expire or be parked."""
+        return self._expiry.is_topics_queue and self.core is not None and self.core.waiting.lacks_head
 
     def end(self, error: LogClusterError) -> None:
         """The leadership is over; what is in flight is given back to its sessions by the next leader."""
@@ -333,6 +335,13 @@ class QueuePartitionDriver:
         self.reader.follow_queue()
         if self._copier is not None:
             self._copier.retry_postponed()
+        if (core := self.core) is not None:
+            self._allow_parking(core)
+            if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count:
+                self._touch()
+
+    def _allow_parking(self, core: QueuePartitionState) -> None:
+        core.parking.is_enabled |= self._environment.image().feature_level >= PARKING_LEVEL
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""

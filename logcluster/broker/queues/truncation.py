@@ -61,7 +61,8 @@ def cut_to(stored: StoredQueue, end_offset: int) -> tuple[StoredQueue, tuple[int
     if progress.reserved_offset > end_offset:
         progress = replace(progress, reserved_offset=end_offset)
         stored = replace(stored, progress=progress)
-    gone = tuple([record.offset for record in stored.records if record.offset >= end_offset])
+    # The queue itself removes the parked records that the progress has not passed.
+    gone = tuple([record.offset for record in stored.records if record.offset >= end_offset and not record.page])
     flags = progress.finished.flags()
     kept_count = max(0, end_offset - progress.start_offset)
     taken_ahead = progress.taken_ahead and progress.taken_ahead.below(end_offset)
@@ -81,5 +82,5 @@ def cut_to(stored: StoredQueue, end_offset: int) -> tuple[StoredQueue, tuple[int
         # Without the records that are gone it would be another batch; what is left of it is copied anew.
         dead_letters=None if letters is None or any(offset >= end_offset for offset in letters.offsets) else letters,
     )
-    records = tuple([record for record in stored.records if record.offset < end_offset])
+    records = tuple([record for record in stored.records if record.offset < end_offset or record.page])
     return replace(stored, progress=progress, records=records), gone

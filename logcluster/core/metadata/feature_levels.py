@@ -91,6 +91,8 @@ MQTT_RETENTION_LEVEL: Final = 4
 """From here on retention asks the MQTT shards what they have read; older brokers do not know that request."""
 LEASES_LEVEL: Final = 3
 """From here on every broker keeps leases and de-duplicates by message ID; older ones would show hidden records."""
+PARKING_LEVEL: Final = 4
+"""From here on a queue may store waiting records in pages; older brokers would lose them."""
 TIERING_LEVEL: Final = 3
 """From here on every node knows which records are in the object store; older leaders could not serve them."""
 IMPAIRMENTS_LEVEL: Final = 4

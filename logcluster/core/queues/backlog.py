@@ -2,7 +2,7 @@
 
 A record that no worker holds is in exactly one state: ready; ready to be delivered alone; delayed; behind an earlier
 record with its key; resting until the outcome of its last delivery is written; or out, because it ended without being
-accepted or belongs to a transaction.
+accepted or belongs to a transaction. A parked record is in none of them until it is recalled; see `parking`.
 
 Only a written outcome lets other records proceed. Otherwise, a leader that crashes could have delivered a record ahead
 of the one with which its successor starts, or the successor could count deliveries again from an older number.
@@ -19,6 +19,8 @@ from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.queues.delivery_states import DeliveryHistory, DeliveryStates, StateChanges
 from logcluster.core.queues.key_order import KeyOrder
 from logcluster.core.queues.lease_runs import with_leases
+from logcluster.core.queues.pages import Row
+from logcluster.core.queues.parked import ParkedRecords
 from logcluster.core.queues.priority_index import PriorityIndex
 from logcluster.core.queues.ready import ReadyRecords
 from logcluster.core.queues.window import Window
@@ -58,6 +60,8 @@ class Backlog:
         self._has_skipped = False
         self._is_ordered = is_ordered
         self._is_holding = self._is_holding_in_write = False
+        self.parked = ParkedRecords([state for state in states if state.page], is_ordered=is_ordered)
+        states = [state for state in states if not state.page]
         all_states = with_leases(progress, states)
         self.delivery_states = DeliveryStates(all_states)
         for state in all_states[len(states) :]:  # the next progress no longer has the former leader's runs
@@ -78,6 +82,8 @@ class Backlog:
         self._finished_in_write: list[int] = []
         self._finished_early: set[int] = set()
         """Finished before their turn, which may come before that is written."""
+        if self.parked.count:
+            self._reconcile_pages(progress)
         kept = self.delivery_states.kept
         self.priorities = {offset: history.priority for offset, history in kept.items() if history.priority}
         self.ahead: set[int] = set()
@@ -101,6 +107,60 @@ class Backlog:
         self.window.advance()
         self.leased_keys = _leased_keys([kept[offset] for offset in offsets]) if is_ordered else {}
         self._resume(self.order.add(offsets, [kept[offset].key_hash for offset in offsets]))
+
+    def _reconcile_pages(self, progress: QueueProgress) -> None:
+        """Repair what a partly stored change, a truncated log or a time without key order has left in the pages."""
+        parked, states = self.parked, self.delivery_states
+        for offset in parked.offsets(progress.start_offset, parked.count):
+            if not self.window.is_passed(offset):
+                row = parked.pop(offset)  # it is read again, unless the progress lists it as taken ahead
+                if offset not in states.kept and _taken_ahead({offset: row.priority}, progress):
+                    states.add(DeliveryHistory.of_row(offset, row))
+        for offset, history in sorted(states.kept.items()):
+            if offset in parked:
+                parked.pop(offset)
+            if parked.has_earlier(history.key_hash, offset) and self.is_unhindered(offset):
+                if self.window.is_passed(offset):
+                    parked.add({offset: history.row()})
+                    states.remove((offset,))
+                elif not _taken_ahead({offset: history.priority}, progress):
+                    states.remove((offset,))
+
+    def park(self, offsets: Sequence[int]) -> None:
+        """Move waiting records to the pages. They must have been cut from their keys' chains."""
+        rows: dict[int, Row] = {}
+        for offset in offsets:
+            key, expires_at_ms = self.order.forget(offset), self._expiries.pop(offset, 0)
+            priority, (time_ms, delay_ms) = self.priorities.pop(offset, 0), self.pending_delays.pop(offset, (0, 0))
+            history = self.delivery_states.kept.get(offset)
+            rows[offset] = history.row() if history else Row(time_ms, time_ms - delay_ms, expires_at_ms, key, priority)
+            self.delayed.pop(offset, None)
+        if rows:
+            self._pass(offsets)
+            self.delivery_states.remove(offsets)
+            self.parked.add(rows)
+            self._order_delays()
+            self._watch_expiries(())
+
+    def recall(self, offsets: Sequence[int], wall_ms: int = 0) -> Sequence[int]:
+        """Track parked records again, and return those that do not wait for their key."""
+        histories = [DeliveryHistory.of_row(offset, self.parked.pop(offset)) for offset in offsets]
+        for history in histories:
+            if history.not_before_ms <= wall_ms:
+                history.not_before_ms = 0
+            if history.priority:
+                self.priorities[history.offset] = history.priority
+            self.delivery_states.add(history)
+        self._watch_expiries([(one.offset, one.expires_at_ms) for one in histories if one.expires_at_ms])
+        turns = self.order.add(offsets, [history.key_hash for history in histories])
+        self._resume(turns)
+        return turns
+
+    def reach(self, offset: int, *, is_ending: bool = False) -> None:
+        """Recall a record if it is parked. It overtakes parked records with its key only if the caller ends it."""
+        parked = self.parked
+        if offset in parked and (is_ending or not parked.has_earlier(parked.row(offset).key_hash, offset)):
+            self.recall((offset,), parked.wall_ms)
 
     def add(
         self,
@@ -173,10 +233,12 @@ class Backlog:
     @property
     def has_expiries(self) -> bool:
         """Whether an unfinished record has a time to live."""
-        return bool(self._expiries)
+        return bool(self._expiries) or self.parked.expiring.next_ms() is not None
 
     def expires(self, offset: int) -> bool:
         """Whether an unfinished record has an expiry time."""
+        if offset in self.parked:
+            return self.parked.row(offset).expires_at_ms > 0
         history = self.delivery_states.kept.get(offset)
         return offset in self._expiries if history is None else history.expires_at_ms > 0
 
@@ -184,6 +246,8 @@ class Backlog:
         """Replace the expiry times of unfinished records; 0 means none."""
         for offset, expires_at_ms in expiries:
             if not self.is_unfinished(offset):
+                if offset in self.parked:
+                    self.parked.set_expiry(offset, expires_at_ms)
                 continue
             if expires_at_ms:
                 self._watch_expiries([(offset, expires_at_ms)])
@@ -200,13 +264,15 @@ class Backlog:
             if offset in self._expiries and offset not in self.delivery_states.kept:
                 self._expiries[offset] = 1
 
-    def unfinished(self, from_offset: int, count_max: int) -> list[int]:
+    def unfinished(self, from_offset: int, count_max: int, *, includes_parked: bool = True) -> list[int]:
         """Offsets of unfinished records that have been read, ascending."""
         kept = self.delivery_states.offsets.first(count_max, from_offset=from_offset)
+        if self.parked.count and includes_parked:
+            kept += self.parked.offsets(from_offset, count_max)
         return sorted([*self.window.open_offsets(from_offset, count_max), *kept])[:count_max]
 
     def is_unfinished(self, offset: int) -> bool:
-        """Whether it was read, taken ahead or is kept, and is not finished."""
+        """Whether it was read, taken ahead or is kept, and is neither finished nor parked."""
         if offset in self.delivery_states.kept:
             return True
         return not self.window.is_passed(offset) if offset < self.window.read_offset else offset in self.ahead
@@ -398,6 +464,7 @@ class Backlog:
 
     def move_delays(self, by_ms: int) -> None:
         """The wall clock was set ahead by so much, or back."""
+        self.parked.retime(lambda row: by_ms if by_ms < 0 or row.delivery_count else 0)
         for history in self.delivery_states.kept.values():
             # Before the first delivery, the time is the record's own, which no jump may postpone.
             if history.not_before_ms and (by_ms < 0 or history.delivery_count):
@@ -407,6 +474,7 @@ class Backlog:
 
     def bound_delays(self, wall_ms: int) -> None:
         """Let no record wait for longer than its delay, whatever the clock said by which that began."""
+        self.parked.bound_delays(wall_ms)
         for history in self.delivery_states.kept.values():
             if history.delay_ms and history.not_before_ms > wall_ms + history.delay_ms:
                 history.not_before_ms = wall_ms + history.delay_ms
@@ -453,7 +521,8 @@ class Backlog:
 
     @property
     def is_changed(self) -> bool:
-        return bool(self._finished) or self._has_skipped or self._is_holding or self.delivery_states.is_changed
+        is_changed = bool(self._finished) or self._has_skipped or self._is_holding
+        return is_changed or self.delivery_states.is_changed or bool(self.parked.changed)
 
     def take_changes(self) -> StateChanges:
         """What is to be written of records that are kept."""
@@ -469,7 +538,10 @@ class Backlog:
         rested, self._resting_in_write = self._resting_in_write, set()
         self._is_holding_in_write = False
         self.delivery_states.on_written()
+        keys = dict.fromkeys(map(self.order.key_of, finished)) if self.parked.keys.count else None
         turns = self.order.finish(finished)
+        if keys:
+            self.parked.wake_keys([key for key in keys if not self.order.has_key(key)])
         if self._finished_early:
             turns = [offset for offset in turns if offset not in self._finished_early]
             self._finished_early.difference_update(finished)
@@ -506,6 +578,8 @@ class Backlog:
             )
         if not self.ahead <= set(held):
             raise InvariantViolation("a record that was taken ahead must be in flight or tracked", ahead=self.ahead)
+        if self.parked.count and any(offset in self.parked for offset in (*unheld, *held)):
+            raise InvariantViolation("a parked record must not also be in memory")
         if not self.delayed.keys() <= unheld:
             raise InvariantViolation("a delayed record must not be held", delayed=self.delayed)
 

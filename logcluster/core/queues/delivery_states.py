@@ -7,14 +7,17 @@ when a delivery ends, not when it starts.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from logcluster.core.queues.deliveries import Delivery
 from logcluster.core.queues.lease_runs import LeaseRuns
 from logcluster.core.queues.offset_set import OffsetSet
+from logcluster.core.queues.pages import Row
 from logcluster.model.limits import QUEUE_PARTITION_TRACEBACKS_BYTES_MAX
 from logcluster.model.queues import EndReason, LeaseTerm, QueueRecordState
 from logcluster.model.transactions import TransactionIdentity
+
+_PARKED_FIELDS: Final = Row._fields[5:]
 
 
 class DeliveryHistory:
@@ -67,6 +70,21 @@ class DeliveryHistory:
         for name in cls.__slots__:
             setattr(history, name, getattr(state, name))
         return history
+
+    @classmethod
+    def of_row(cls, offset: int, row: Row) -> DeliveryHistory:
+        history = cls(offset, row.key_hash, row.expires_at_ms)
+        history.not_before_ms, history.delay_ms = row.not_before_ms, row.not_before_ms - row.since_ms
+        history.priority = row.priority
+        for name in _PARKED_FIELDS if any(row[5:]) else ():
+            setattr(history, name, getattr(row, name))
+        return history
+
+    def row(self) -> Row:
+        """The parked form of a record that is not leased, ended or in a transaction."""
+        since_ms = self.not_before_ms and self.not_before_ms - self.delay_ms
+        others = [getattr(self, name) for name in _PARKED_FIELDS]
+        return Row(self.not_before_ms, since_ms, self.expires_at_ms, self.key_hash, self.priority, *others)
 
     def state(self) -> QueueRecordState:
         return QueueRecordState(
@@ -140,9 +158,14 @@ class DeliveryStates:
         """Keep a record from now on."""
         if offset in self.kept:
             self.set_traceback(self.kept[offset], "")
-        history = self.kept[offset] = DeliveryHistory(offset, key_hash, expires_at_ms)
+        return self.add(DeliveryHistory(offset, key_hash, expires_at_ms))
+
+    def add(self, history: DeliveryHistory) -> DeliveryHistory:
+        """As `begin`, with an existing history."""
+        self.kept[offset := history.offset] = history
         self.offsets.add(offset)
         self._changed.add(offset)
+        self._removed.discard(offset)
         return history
 
     def begin_leased(self, histories: Sequence[DeliveryHistory], term: LeaseTerm) -> None:
@@ -222,7 +245,7 @@ class DeliveryStates:
         """Write it next time, as far as it still holds."""
         changed, removed = self._writing
         self._changed.update(offset for offset in changed if offset in self.kept)
-        self._removed |= removed
+        self._removed.update(offset for offset in removed if offset not in self.kept)
 
 
 def next_deliveries(

@@ -14,18 +14,17 @@ def describe_queue(
 ) -> QueueDescription:
     """Count the records of a queue partition by state."""
     window, kept = backlog.window, backlog.delivery_states.kept
+    parked = backlog.parked
     return QueueDescription(
         start_offset=window.start_offset,
-        depth=window.open_count + len(kept) + len(backlog.ahead) + backlog.count_unread(end_offset),
+        depth=window.open_count + len(kept) + parked.count + len(backlog.ahead) + backlog.count_unread(end_offset),
         in_flight_count=len(locks.held),
-        delayed_count=len(backlog.delayed),
+        delayed_count=len(backlog.delayed) + parked.delayed_count,
         archiving_count=len(archiver.archiving),
-        set_aside_count=len(kept),
+        set_aside_count=len(kept) + parked.count,
         is_full=is_full,
         blocked_offset=archiver.blocked.smallest(),
-        oldest_offset=min(
-            [*window.open_offsets(window.start_offset, 1), *backlog.delivery_states.offsets.first(1)], default=None
-        ),
+        oldest_offset=min(backlog.unfinished(0, 1), default=None),
     )
 
 
@@ -33,6 +32,11 @@ def describe_record(
     backlog: Backlog, locks: AcquisitionLocks, archiver: Archiver, offset: int
 ) -> RecordDescription | None:
     """Describe an unfinished record; None if it is finished or has not been read."""
+    if offset in backlog.parked:
+        row = backlog.parked.row(offset)
+        time_ms = row.not_before_ms if row.not_before_ms > backlog.parked.wall_ms else 0
+        counts = row.delivery_count, row.failure_count
+        return RecordDescription("delayed" if time_ms else "available", *counts, row.last_reason, time_ms)
     if not backlog.is_unfinished(offset):
         return None
     history = backlog.delivery_states.kept.get(offset) or DeliveryHistory(offset, None, 0)

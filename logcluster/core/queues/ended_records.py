@@ -90,6 +90,7 @@ class EndedRecords:
 
     def withdraw(self, offset: int) -> DeliveryHistory:
         """Take an unfinished record that no worker holds out of its place, and return its history."""
+        self._backlog.reach(offset, is_ending=True)
         self._backlog.withdraw(offset)
         self._archiver.remove(offset)
         history = self._backlog.keep(offset)
@@ -99,6 +100,7 @@ class EndedRecords:
     def decide(self, offset: int, decision: Decision) -> bool:
         """Apply an operator's decision to a record. Return False if it is finished, held, or being copied."""
         backlog = self._backlog
+        backlog.reach(offset, is_ending=decision != "retry")
         if offset in self._locks.held or not backlog.is_unfinished(offset) or self._archiver.is_copied(offset):
             return False
         history = backlog.delivery_states.kept.get(offset)
@@ -121,6 +123,7 @@ class EndedRecords:
         left: list[int] = []
         dropped: list[int] = []
         for offset in offsets:
+            backlog.reach(offset, is_ending=True)
             if not backlog.is_unfinished(offset) or offset in archiver.archiving:
                 continue  # the copier reports lost dead letters
             if self.is_in_use(offset):

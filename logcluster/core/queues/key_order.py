@@ -37,6 +37,31 @@ class KeyOrder:
     def key_of(self, offset: int) -> int | None:
         return self._keys.get(offset)
 
+    def has_key(self, key: int | None) -> bool:
+        """Whether a key has a chain."""
+        return key in self._last
+
+    def heads(self, offsets: Iterable[int]) -> list[int]:
+        """Those of these records that are first in a chain of several."""
+        return [offset for offset in offsets if offset in self._next and offset not in self.waiting]
+
+    def cut(self, last_offset: int | None, tail: Sequence[int]) -> None:
+        """End a chain at `last_offset`, or with None remove it. The records of its tail keep only their keys."""
+        if not self.is_kept or (key := self._keys[tail[0]]) is None:
+            return
+        self.waiting.difference_update(tail)
+        for offset in tail:
+            self._next.pop(offset, None)
+        if last_offset is None:
+            del self._last[key]
+        else:
+            self._last[key] = last_offset
+            del self._next[last_offset]
+
+    def forget(self, offset: int) -> int | None:
+        """Remove a record that is in no chain, and return its key."""
+        return self._keys.pop(offset, None)
+
     def following(self, offset: int) -> Iterator[int]:
         """The later records with the same key, in order. Some may have finished early."""
         while (offset := self._next.get(offset, -1)) >= 0:

@@ -68,9 +68,11 @@ class Leases:
     def delayed_count(self, wall_ms: int) -> int:
         """The number of delayed records, including those that also wait for their key."""
         backlog = self._backlog
+        backlog.parked.wall_ms = wall_ms
         if not backlog.order.is_kept:
-            return len(backlog.delayed)
-        return sum([backlog.not_before_ms(offset) > wall_ms for offset in (*self._kept, *backlog.pending_delays)])
+            return len(backlog.delayed) + backlog.parked.delayed_count
+        offsets = (*self._kept, *backlog.pending_delays)
+        return sum([backlog.not_before_ms(offset) > wall_ms for offset in offsets]) + backlog.parked.delayed_count
 
     def visible(self, count_max: int) -> list[Lease]:
         """The records that would be leased next."""
@@ -177,13 +179,15 @@ class Leases:
         self._lock((history,), now_ms, now_ms + duration_ms)
 
     def _untracked(self, offset: int) -> LeaseOutcome:
-        return "finished" if self._backlog.is_passed(offset) else "expired"
+        return "finished" if self._backlog.is_passed(offset) and offset not in self._backlog.parked else "expired"
 
     def delete(self, deliveries: Iterable[tuple[int, int]], late: LateDelete) -> list[LeaseOutcome]:
         """Accept deliveries, given by offset and delivery count."""
         outcomes: list[LeaseOutcome] = []
         accepted: dict[int, DeliveryHistory] = {}
         for offset, delivery_count in deliveries:
+            if offset not in self._kept:
+                self._backlog.reach(offset)
             history = self._kept.get(offset)
             if history is None:
                 outcomes.append(self._untracked(offset))

@@ -26,6 +26,7 @@ from logcluster.core.queues.description import describe_queue, describe_record
 from logcluster.core.queues.ended_records import Decision, EndedRecords
 from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
 from logcluster.core.queues.leases import Lease, Leases
+from logcluster.core.queues.parking import Parking
 from logcluster.core.queues.priorities import priorities_for
 from logcluster.core.queues.read_ahead import ReadAhead
 from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
@@ -80,6 +81,7 @@ class QueuePartitionState:
         ended: the records that end without being accepted.
         waiting: the records that wait for a delivery.
         leases: the deliveries without a session.
+        parking: moves records that wait for long to and from `parked`.
     """
 
     def __init__(  # noqa: PLR0913 - the stored state, the policy and both clocks
@@ -140,6 +142,8 @@ class QueuePartitionState:
         parts = self._backlog, self._locks, self._archiver
         self.ended = EndedRecords(*parts, idleness=self._idleness, counts=self._counts, policy=policy)
         self.waiting = WaitingRecords(*parts, ended=self.ended, transactions=self.transactions, counts=self._counts)
+        self.parked = self._backlog.parked
+        self.parking = Parking(self._backlog, self._locks, self._read_ahead, self.ended)
 
     # Reading the log.
 
@@ -212,6 +216,13 @@ class QueuePartitionState:
         delays = [item for item in delays if item[0] >= read_offset and not self._backlog.is_passed(item[0])]
         if self.priorities is not None:  # the index ignores these records, so that none is taken before it is read
             self._backlog.priorities.update((offset, priority) for offset, _, priority in delays if priority)
+        if (delays or self.parked.keys.count) and self.parking.is_enabled:
+            times, expiry_times = {offset: at_ms for offset, at_ms, _ in delays if at_ms > wall_ms}, dict(expiries)
+            parked = self.parking.park_unread(offsets, key_hashes, expiry_times, times, wall_ms)
+            key_hashes = [key for offset, key in zip(offsets, key_hashes, strict=True) if offset not in parked]
+            offsets = [offset for offset in offsets if offset not in parked]
+            expiries = [item for item in expiry_times.items() if item[0] not in parked]
+            delays = [item for item in delays if item[0] not in parked]
         turns = self._backlog.add(offsets, key_hashes, next_offset, expiries)
         self._read_ahead.on_added(offsets, turns)
         self.end_offset = max(self.end_offset, next_offset)
@@ -222,11 +233,14 @@ class QueuePartitionState:
             if not_before_ms > wall_ms and offset not in self._locks.held:
                 self._backlog.delay(offset, not_before_ms, wall_ms)
         if self._refused_unread:
-            for offset in offsets_within(self._refused_unread, range(read_offset, self.read_offset)):
-                delivery_count = self._refused_unread.pop(offset)
-                # One that waits for its key was never delivered. Tracked, it would go first at the next leader.
-                if self._backlog.is_unfinished(offset) and offset not in self._backlog.order.waiting:
-                    self._backlog.keep(offset).refused_delivery = delivery_count
+            self._note_refused(range(read_offset, self.read_offset))
+
+    def _note_refused(self, read: range) -> None:
+        for offset in offsets_within(self._refused_unread, read):
+            delivery_count = self._refused_unread.pop(offset)
+            # One that waits for its key was never delivered. Tracked, it would go first at the next leader.
+            if self._backlog.is_unfinished(offset) and offset not in self._backlog.order.waiting:
+                self._backlog.keep(offset).refused_delivery = delivery_count
 
     def forget_deleted(self, log_start_offset: int) -> bool:
         """Finish the records below the start of the log; returns whether anything has changed.
@@ -234,7 +248,10 @@ class QueuePartitionState:
         A record that a worker holds is finished by a later call, if its delivery fails.
         """
         offsets, window, delivery_states = self._deleted_in_use, self._backlog.window, self._backlog.delivery_states
+        parked_count = 0
         if log_start_offset > self.log_start_offset:
+            parked_count = self.parked.drop_below(log_start_offset)
+            self._counts.dropped += parked_count
             self.log_start_offset = log_start_offset
             offsets = delivery_states.offsets.first(len(delivery_states.kept), below_offset=log_start_offset)
             opened = window.open_offsets(0, max(0, log_start_offset - window.start_offset))
@@ -243,7 +260,7 @@ class QueuePartitionState:
         self.leases.drop(offsets)
         self._deleted_in_use = self.ended.drop_deleted(offsets) if offsets else offsets
         if self.read_offset >= log_start_offset:
-            return len(self._deleted_in_use) < len(offsets)
+            return len(self._deleted_in_use) < len(offsets) + parked_count
         self._counts.dropped += self._backlog.count_unread(log_start_offset)
         self._is_changed = True
         self.add((), (), next_offset=log_start_offset)
@@ -315,6 +332,8 @@ class QueuePartitionState:
 
     def reach(self, offset: int) -> None:
         """Prepare for a worker's report about a record that a former leader may have delivered out of turn."""
+        if self.parked.count and not self._read_ahead.has_many_tracked:
+            self._backlog.reach(offset)
         if self.priorities is not None:
             self.priorities.reach(offset)
 
@@ -414,7 +433,7 @@ class QueuePartitionState:
 
     def _may_deliver(self, now_ms: int, wall_ms: int) -> bool:
         self._clocks.follow(now_ms, wall_ms)
-        if self._locks.is_due(now_ms) or self._backlog.is_due(wall_ms) or self._expected_sessions:
+        if self._locks.is_due(now_ms) or self._backlog.is_due(wall_ms) or self._expected_sessions or self.parked.count:
             self.expire(now_ms, wall_ms)
             if self._backlog.is_due(wall_ms):
                 return False  # more records have expired than one call ends
@@ -513,6 +532,8 @@ class QueuePartitionState:
             return "the record has been delivered again"
         backlog, kind = self._backlog, settlement.kind
         if not backlog.is_unfinished(offset):
+            if offset in self.parked:
+                return "the record will be delivered again"
             if backlog.is_passed(offset):
                 return refusal_of_finished(settlement, is_accepted=offset not in self._archiver.remembered)
             return self._settle_unread(offset, settlement)
@@ -745,11 +766,14 @@ class QueuePartitionState:
         if self.ended.is_abandoned(wall_ms):
             # The others need not even be read: `forget_deleted` finishes them.
             self.ended.has_abandoned |= self._backlog.window.start_offset < end_offset
+            parked = [offset for offset in self.parked.offsets(0, count_max) if offset < end_offset]
+            for offset in () if self._read_ahead.has_many_tracked else parked:
+                self.ended.expire(offset, wall_ms)
             kept = delivery_states.offsets.first(len(delivery_states.kept), below_offset=end_offset)
             offsets = [
                 offset for offset in kept if delivery_states.kept[offset].failure_count or self.ended.is_in_use(offset)
             ]
-            is_done = not offsets and min(self._locks.held, default=end_offset) >= end_offset
+            is_done = not (offsets or parked) and min(self._locks.held, default=end_offset) >= end_offset
         else:
             offsets = [offset for offset in self.unfinished(0, count_max) if offset < end_offset]
             is_done = not offsets and self._backlog.window.read_offset >= end_offset
@@ -786,6 +810,8 @@ class QueuePartitionState:
                 else:
                     self._fail(offset, lock, wall_ms, reason="the lock ran out", is_lost=True)
             backlog.resume_plain()
+        if self.parked.count:
+            self.parking.recall_due(wall_ms)
         if backlog.is_due(wall_ms):
             backlog.wake(wall_ms)
             self.ended.expire_due(wall_ms)
@@ -799,6 +825,8 @@ class QueuePartitionState:
         times = [self._locks.next_deadline_ms(), self._read_ahead.next_time_ms()]
         time_ms = self._backlog.next_time_ms()
         if time_ms is not None:
+            times.append(now_ms + max(0, time_ms - wall_ms))
+        if self.parked.count and (time_ms := self.parking.next_time_ms(wall_ms)) is not None:
             times.append(now_ms + max(0, time_ms - wall_ms))
         if self._expected_sessions:
             times.append(self._return_until_ms)
@@ -827,11 +855,11 @@ class QueuePartitionState:
 
     def is_finished(self, offset: int) -> bool:
         """Whether a record is finished. A former leader may have stored that for a record that has not been read."""
-        return self._backlog.is_passed(offset) and not self._backlog.is_unfinished(offset)
+        return self._backlog.is_passed(offset) and not self._backlog.is_unfinished(offset) and offset not in self.parked
 
-    def unfinished(self, from_offset: int, count_max: int) -> list[int]:
+    def unfinished(self, from_offset: int, count_max: int, *, includes_parked: bool = True) -> list[int]:
         """Offsets of unfinished records that have been read, ascending."""
-        return self._backlog.unfinished(from_offset, count_max)
+        return self._backlog.unfinished(from_offset, count_max, includes_parked=includes_parked)
 
     def held_deliveries(self, session_id: str, offsets: Iterable[int]) -> dict[int, list[int]]:
         """Group offsets by their delivery count. Those that the session does not hold are under 0."""
@@ -871,6 +899,9 @@ class QueuePartitionState:
         self._change += 1
         self._stored_session_count = self._session_count
         records, removed_offsets, leases = self._backlog.take_changes()
+        if self.parked.changed:
+            pages, removed_pages = self.parked.take_changes()
+            records, removed_offsets = records + pages, removed_offsets + removed_pages
         window = self._backlog.window
         progress = QueueProgress(
             start_offset=window.start_offset,
@@ -897,12 +928,14 @@ class QueuePartitionState:
         self.written_change = self._change
         self.relayed.on_written()
         self._backlog.on_written()
+        self.parked.end_write(is_written=True)
 
     def on_not_written(self) -> None:
         """The change is certainly not stored; the next one contains it."""
         self._is_writing = False
         self._is_changed = True
         self._backlog.on_not_written()
+        self.parked.end_write(is_written=False)
 
     def check(self) -> None:
         """Check what must always hold.

@@ -14,6 +14,8 @@ SLOW_MS: Final = 250
 """What takes longer holds up nobody: it is kept one by one when that gives others room."""
 KEPT_COUNT_MAX: Final = 100_000
 """So many records can be kept one by one; then no new ones are taken."""
+PARKED_SIZE_BYTES_MAX: Final = 48 * MIB
+"""The same for the memory of parked records."""
 OPEN_COUNT_MIN: Final = 1_000
 """Of records in the window, however few may be in flight: others may wait for one with their key."""
 LENGTH_FACTOR: Final = 10
@@ -78,6 +80,16 @@ class ReadAhead:
 
     @property
     def is_full(self) -> bool:
+        """Whether the queue can set no more records aside."""
+        parked = self._backlog.parked
+        return self.has_many_tracked or (parked.count > 0 and parked.size_bytes >= PARKED_SIZE_BYTES_MAX)
+
+    @property
+    def is_short_of_memory(self) -> bool:
+        return self.has_many_tracked
+
+    @property
+    def has_many_tracked(self) -> bool:
         """Whether too many records are kept one by one. Leases have the in-flight limit instead."""
         return len(self._backlog.delivery_states.kept) - self._locks.leases.held_count >= KEPT_COUNT_MAX
 

@@ -55,6 +55,7 @@ class TransactionalAccepts:
     def _accept(self, session_id: str, offset: int, delivery_count: int, transaction: TransactionIdentity) -> str:
         """Why a record cannot be accepted; nothing: it is."""
         backlog, locks = self._backlog, self._locks
+        backlog.reach(offset)
         lock = locks.held.get(offset)
         if lock is not None:
             if lock.session.session_id != session_id or lock.delivery_count != delivery_count:

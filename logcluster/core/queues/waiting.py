@@ -55,7 +55,14 @@ class WaitingRecords:
         """The number of waiting records that have been read or are tracked."""
         backlog = self._backlog
         unfinished = backlog.window.open_count + len(backlog.delivery_states.kept) + len(backlog.ahead)
+        unfinished += backlog.parked.count
         return unfinished - len(self._locks.held) - self._transactions.count - len(self._archiver.archiving)
+
+    @property
+    def lacks_head(self) -> bool:
+        """Whether no record waits, or only later ones can be available."""
+        backlog = self._backlog
+        return not len(backlog.ready) if backlog.delayed or backlog.parked.count else not self.read_count
 
     @property
     def has_claims(self) -> bool:
@@ -104,7 +111,9 @@ class WaitingRecords:
         for offset in (*self._locks.held, *self._locks.claims):
             if not self._backlog.is_passed(offset) and (size := sizes.size_of(offset)) is not None:
                 count, size_bytes = count - 1, size_bytes - size
-        missing = []
+        missing: list[int] = []
+        parked = self._backlog.parked.measure(sizes, missing)
+        count, size_bytes = count + parked.record_count, size_bytes + parked.size_bytes
         for offset in kept:
             if offset < sizes.end_offset and not self._ended.is_in_use(offset):
                 if (size := sizes.size_of(offset)) is None:
@@ -129,8 +138,10 @@ class WaitingRecords:
     def forget_finished(self, sizes: RecordSizes, found: Mapping[int, int] | None = None) -> None:
         """Let `sizes` forget finished records now and then, and add the sizes that were `found` for tracked ones."""
         start_offset, kept = self.start_offset, self._backlog.delivery_states.kept
-        if found or sizes.end_offset < start_offset or sizes.has_many_below(start_offset, len(kept)):
-            known = {offset: sizes.size_of(offset) for offset in kept} | dict(found or {})
+        parked = self._backlog.parked
+        if found or sizes.end_offset < start_offset or sizes.has_many_below(start_offset, len(kept) + parked.count):
+            offsets = (*kept, *parked.offsets(0, parked.count))
+            known = {offset: sizes.size_of(offset) for offset in offsets} | dict(found or {})
             sizes.replace_below(
                 start_offset,
                 {offset: size for offset, size in known.items() if size is not None and offset < start_offset},
@@ -168,6 +179,7 @@ class WaitingRecords:
         backlog, locks = self._backlog, self._locks
         unread_count = max(0, self.counts(end_offset).ready - self.read_count - gap_count)
         count = self.read_count + unread_count
+        unread_count += backlog.parked.drop_below(self.unknown_offset)
         self._ended.drop_deleted(self.oldest(self.read_count))
         self._counts.dropped += unread_count
         if unread_count:

@@ -34,7 +34,7 @@ class _Picture:
         backlog = core._backlog
         window, kept = backlog.window, backlog.delivery_states.kept
         self.end_offset = window.start_offset + window.length
-        self.unfinished = {*kept, *_open_offsets(window)}
+        self.unfinished = {*kept, *_open_offsets(window), *core.parked.offsets(0, core.parked.count)}
         self.ended: dict[int, EndedRecord] = dict.fromkeys(core._archiver.remembered, EndedRecord(None, 0))
         for offset, history in kept.items():
             if history.end_reason is not None:

@@ -9,6 +9,7 @@ from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection, read_records
 from logcluster.core.coordinators.queues.records import StateRecord
 from logcluster.core.queues.lease_runs import with_leases
+from logcluster.core.queues.pages import stored_offsets
 from logcluster.model.queues import QueueProgress
 from logcluster.wire.queue_records import QueueRecordCodec
 
@@ -40,8 +41,8 @@ async def read_backlogs(read_section: ReadSection) -> AsyncIterator[Backlog]:
     backlog: Backlog | None = None
     async for record in read_records(read_section, sections.QUEUES, QueueRecordCodec()):
         if not isinstance(record, StateRecord):
-            if backlog is not None and record.queue == backlog.queue:
-                backlog.tracked_offsets.add(record.offset)
+            if backlog is not None and record.queue == backlog.queue and record.value is not None:
+                backlog.tracked_offsets.update(stored_offsets(record.value))
         elif record.value is not None and (progress := record.value.progress) is not None:
             if backlog is not None:
                 yield backlog

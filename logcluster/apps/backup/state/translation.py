@@ -25,6 +25,7 @@ from logcluster.core.coordinators.schedules.records import (
     timeline_name,
 )
 from logcluster.core.queues.lease_runs import runs_below, runs_expiring_later
+from logcluster.core.queues.pages import page_below
 from logcluster.model.finished_offsets import FinishedOffsets
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey, QueueProgress
@@ -125,6 +126,9 @@ class Translation:
             progress = replace(progress, leases=runs_expiring_later(progress.leases, gain_ms))
             return StateRecord(name, StateValue(0, 0, False, 0, _clamped(progress, restored.end_offset)))
         history = record.value
+        if history.page and record.queue == self._entity:
+            page = page_below(history, restored.end_offset, gain_ms)
+            return None if page is None else HistoryRecord(name, record.offset, page)
         if record.queue != self._entity or record.offset in self._sent or record.offset >= restored.end_offset:
             return None
         if (transaction := history.transaction) is not None:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from logcluster.core.queues.pages import PAGE_BASE
 from logcluster.model.limits import MIB
 from logcluster.model.queues import QueueRecordState, QueueStateChange
 
@@ -45,7 +46,7 @@ def take_part(records: Sequence[QueueRecordState], *, size_bytes_max: int | None
     size_bytes, size_bytes_max = 0, size_bytes_max or PART_SIZE_BYTES_MAX
     for count, record in enumerate(records):
         size_bytes += _KEY_SIZE_BYTES + _VALUE_SIZE_BYTES + _CHARACTER_SIZE_BYTES * len(record.last_reason)
-        size_bytes += len(record.traceback.encode())
+        size_bytes += len(record.traceback.encode()) + len(record.page)
         if record.owed_to:
             size_bytes += _CHARACTER_SIZE_BYTES * sum([len(name) + 1 for name in record.owed_to])
         if count and size_bytes > size_bytes_max:
@@ -60,6 +61,14 @@ def split_change(change: QueueStateChange) -> tuple[list[Part], QueueStateChange
     while (count := take_part(records)) < len(records):
         ahead.append(Part(records[:count], ()))
         records = records[count:]
+    if (
+        records
+        and len(removed_offsets) > removals_per_part()
+        and (records[-1].page or removed_offsets[-1] >= PAGE_BASE)
+    ):
+        # A record that moves into or out of a page must be stored in its new place before it leaves the old one.
+        ahead.append(Part(records, ()))
+        records = ()
     while len(removed_offsets) > removals_per_part():
         ahead.append(Part((), removed_offsets[: removals_per_part()]))
         removed_offsets = removed_offsets[removals_per_part() :]

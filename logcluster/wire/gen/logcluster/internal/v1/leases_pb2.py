@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#logcluster/internal/v1/leases.proto\x12\x16logcluster.internal.v1\"Q\n\x0cLedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\r\n\x05group\x18\x04 \x01(\t\"y\n\rLeasedBatches\x12\x0f\n\x07\x62\x61tches\x18\x01 \x03(\x0c\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x17\n\x0f\x64\x65livery_counts\x18\x03 \x03(\x05\x12\x1a\n\x12\x66irst_delivered_ms\x18\x04 \x03(\x03\x12\x10\n\x08until_ms\x18\x05 \x01(\x03\"\x7f\n\x12StartLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\x12\x10\n\x08lease_ms\x18\x03 \x01(\x05\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\x10\"b\n\x13StartLeasesResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x13\n\x0bis_at_limit\x18\x02 \x01(\x08\"]\n\x15\x41waitAvailableRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\"1\n\x16\x41waitAvailableResponse\x12\x17\n\x0f\x61vailable_count\x18\x01 \x01(\x05\"\x90\x01\n\x13SettleLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x10\n\x08lease_ms\x18\x03 \x03(\x05\x12\x0c\n\x04late\x18\x04 \x01(\t\x12\x12\n\nis_release\x18\x05 \x01(\x08\"(\n\x14SettleLeasesResponse\x12\x10\n\x08outcomes\x18\x01 \x03(\t\"\\\n\x12PeekVisibleRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\"^\n\x13PeekVisibleResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x0f\n\x07offsets\x18\x02 \x03(\x03\"M\n\x16\x43ountUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"N\n\x17\x43ountUnfinishedResponse\x12\x0f\n\x07visible\x18\x01 \x01(\x03\x12\x11\n\tin_flight\x18\x02 \x01(\x03\x12\x0f\n\x07\x64\x65layed\x18\x03 \x01(\x03\"M\n\x16PurgeUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"\x19\n\x17PurgeUnfinishedResponse\"]\n\x13\x41ppendUniqueRequest\x12\x37\n\tpartition\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\"V\n\x14\x41ppendUniqueResponse\x12\x0f\n\x07offsets\x18\x01 \x03(\x03\x12\x15\n\rtimestamps_ms\x18\x02 \x03(\x03\x12\x16\n\x0e\x61re_duplicates\x18\x03 \x03(\x08\x32\x93\x06\n\x12LeaderLeaseService\x12\x66\n\x0bStartLeases\x12*.logcluster.internal.v1.StartLeasesRequest\x1a+.logcluster.internal.v1.StartLeasesResponse\x12o\n\x0e\x41waitAvailable\x12-.logcluster.internal.v1.AwaitAvailableRequest\x1a..logcluster.internal.v1.AwaitAvailableResponse\x12i\n\x0cSettleLeases\x12+.logcluster.internal.v1.SettleLeasesRequest\x1a,.logcluster.internal.v1.SettleLeasesResponse\x12\x66\n\x0bPeekVisible\x12*.logcluster.internal.v1.PeekVisibleRequest\x1a+.logcluster.internal.v1.PeekVisibleResponse\x12r\n\x0f\x43ountUnfinished\x12..logcluster.internal.v1.CountUnfinishedRequest\x1a/.logcluster.internal.v1.CountUnfinishedResponse\x12r\n\x0fPurgeUnfinished\x12..logcluster.internal.v1.PurgeUnfinishedRequest\x1a/.logcluster.internal.v1.PurgeUnfinishedResponse\x12i\n\x0c\x41ppendUnique\x12+.logcluster.internal.v1.AppendUniqueRequest\x1a,.logcluster.internal.v1.AppendUniqueResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#logcluster/internal/v1/leases.proto\x12\x16logcluster.internal.v1\"_\n\x0cLedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\r\n\x05group\x18\x04 \x01(\t\x12\x0c\n\x04user\x18\x05 \x01(\t\"y\n\rLeasedBatches\x12\x0f\n\x07\x62\x61tches\x18\x01 \x03(\x0c\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x17\n\x0f\x64\x65livery_counts\x18\x03 \x03(\x05\x12\x1a\n\x12\x66irst_delivered_ms\x18\x04 \x03(\x03\x12\x10\n\x08until_ms\x18\x05 \x01(\x03\"\x7f\n\x12StartLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\x12\x10\n\x08lease_ms\x18\x03 \x01(\x05\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\x10\"b\n\x13StartLeasesResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x13\n\x0bis_at_limit\x18\x02 \x01(\x08\"]\n\x15\x41waitAvailableRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\"1\n\x16\x41waitAvailableResponse\x12\x17\n\x0f\x61vailable_count\x18\x01 \x01(\x05\"\x90\x01\n\x13SettleLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x10\n\x08lease_ms\x18\x03 \x03(\x05\x12\x0c\n\x04late\x18\x04 \x01(\t\x12\x12\n\nis_release\x18\x05 \x01(\x08\"(\n\x14SettleLeasesResponse\x12\x10\n\x08outcomes\x18\x01 \x03(\t\"\\\n\x12PeekVisibleRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\"^\n\x13PeekVisibleResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x0f\n\x07offsets\x18\x02 \x03(\x03\"M\n\x16\x43ountUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"N\n\x17\x43ountUnfinishedResponse\x12\x0f\n\x07visible\x18\x01 \x01(\x03\x12\x11\n\tin_flight\x18\x02 \x01(\x03\x12\x0f\n\x07\x64\x65layed\x18\x03 \x01(\x03\"M\n\x16PurgeUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"\x19\n\x17PurgeUnfinishedResponse\"]\n\x13\x41ppendUniqueRequest\x12\x37\n\tpartition\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\"V\n\x14\x41ppendUniqueResponse\x12\x0f\n\x07offsets\x18\x01 \x03(\x03\x12\x15\n\rtimestamps_ms\x18\x02 \x03(\x03\x12\x16\n\x0e\x61re_duplicates\x18\x03 \x03(\x08\x32\x93\x06\n\x12LeaderLeaseService\x12\x66\n\x0bStartLeases\x12*.logcluster.internal.v1.StartLeasesRequest\x1a+.logcluster.internal.v1.StartLeasesResponse\x12o\n\x0e\x41waitAvailable\x12-.logcluster.internal.v1.AwaitAvailableRequest\x1a..logcluster.internal.v1.AwaitAvailableResponse\x12i\n\x0cSettleLeases\x12+.logcluster.internal.v1.SettleLeasesRequest\x1a,.logcluster.internal.v1.SettleLeasesResponse\x12\x66\n\x0bPeekVisible\x12*.logcluster.internal.v1.PeekVisibleRequest\x1a+.logcluster.internal.v1.PeekVisibleResponse\x12r\n\x0f\x43ountUnfinished\x12..logcluster.internal.v1.CountUnfinishedRequest\x1a/.logcluster.internal.v1.CountUnfinishedResponse\x12r\n\x0fPurgeUnfinished\x12..logcluster.internal.v1.PurgeUnfinishedRequest\x1a/.logcluster.internal.v1.PurgeUnfinishedResponse\x12i\n\x0c\x41ppendUnique\x12+.logcluster.internal.v1.AppendUniqueRequest\x1a,.logcluster.internal.v1.AppendUniqueResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,37 +22,37 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.leas
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_LEDPARTITION']._serialized_start=63
-  _globals['_LEDPARTITION']._serialized_end=144
-  _globals['_LEASEDBATCHES']._serialized_start=146
-  _globals['_LEASEDBATCHES']._serialized_end=267
-  _globals['_STARTLEASESREQUEST']._serialized_start=269
-  _globals['_STARTLEASESREQUEST']._serialized_end=396
-  _globals['_STARTLEASESRESPONSE']._serialized_start=398
-  _globals['_STARTLEASESRESPONSE']._serialized_end=496
-  _globals['_AWAITAVAILABLEREQUEST']._serialized_start=498
-  _globals['_AWAITAVAILABLEREQUEST']._serialized_end=591
-  _globals['_AWAITAVAILABLERESPONSE']._serialized_start=593
-  _globals['_AWAITAVAILABLERESPONSE']._serialized_end=642
-  _globals['_SETTLELEASESREQUEST']._serialized_start=645
-  _globals['_SETTLELEASESREQUEST']._serialized_end=789
-  _globals['_SETTLELEASESRESPONSE']._serialized_start=791
-  _globals['_SETTLELEASESRESPONSE']._serialized_end=831
-  _globals['_PEEKVISIBLEREQUEST']._serialized_start=833
-  _globals['_PEEKVISIBLEREQUEST']._serialized_end=925
-  _globals['_PEEKVISIBLERESPONSE']._serialized_start=927
-  _globals['_PEEKVISIBLERESPONSE']._serialized_end=1021
-  _globals['_COUNTUNFINISHEDREQUEST']._serialized_start=1023
-  _globals['_COUNTUNFINISHEDREQUEST']._serialized_end=1100
-  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_start=1102
-  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_end=1180
-  _globals['_PURGEUNFINISHEDREQUEST']._serialized_start=1182
-  _globals['_PURGEUNFINISHEDREQUEST']._serialized_end=1259
-  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_start=1261
-  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_end=1286
-  _globals['_APPENDUNIQUEREQUEST']._serialized_start=1288
-  _globals['_APPENDUNIQUEREQUEST']._serialized_end=1381
-  _globals['_APPENDUNIQUERESPONSE']._serialized_start=1383
-  _globals['_APPENDUNIQUERESPONSE']._serialized_end=1469
-  _globals['_LEADERLEASESERVICE']._serialized_start=1472
-  _globals['_LEADERLEASESERVICE']._serialized_end=2259
+  _globals['_LEDPARTITION']._serialized_end=158
+  _globals['_LEASEDBATCHES']._serialized_start=160
+  _globals['_LEASEDBATCHES']._serialized_end=281
+  _globals['_STARTLEASESREQUEST']._serialized_start=283
+  _globals['_STARTLEASESREQUEST']._serialized_end=410
+  _globals['_STARTLEASESRESPONSE']._serialized_start=412
+  _globals['_STARTLEASESRESPONSE']._serialized_end=510
+  _globals['_AWAITAVAILABLEREQUEST']._serialized_start=512
+  _globals['_AWAITAVAILABLEREQUEST']._serialized_end=605
+  _globals['_AWAITAVAILABLERESPONSE']._serialized_start=607
+  _globals['_AWAITAVAILABLERESPONSE']._serialized_end=656
+  _globals['_SETTLELEASESREQUEST']._serialized_start=659
+  _globals['_SETTLELEASESREQUEST']._serialized_end=803
+  _globals['_SETTLELEASESRESPONSE']._serialized_start=805
+  _globals['_SETTLELEASESRESPONSE']._serialized_end=845
+  _globals['_PEEKVISIBLEREQUEST']._serialized_start=847
+  _globals['_PEEKVISIBLEREQUEST']._serialized_end=939
+  _globals['_PEEKVISIBLERESPONSE']._serialized_start=941
+  _globals['_PEEKVISIBLERESPONSE']._serialized_end=1035
+  _globals['_COUNTUNFINISHEDREQUEST']._serialized_start=1037
+  _globals['_COUNTUNFINISHEDREQUEST']._serialized_end=1114
+  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_start=1116
+  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_end=1194
+  _globals['_PURGEUNFINISHEDREQUEST']._serialized_start=1196
+  _globals['_PURGEUNFINISHEDREQUEST']._serialized_end=1273
+  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_start=1275
+  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_end=1300
+  _globals['_APPENDUNIQUEREQUEST']._serialized_start=1302
+  _globals['_APPENDUNIQUEREQUEST']._serialized_end=1395
+  _globals['_APPENDUNIQUERESPONSE']._serialized_start=1397
+  _globals['_APPENDUNIQUERESPONSE']._serialized_end=1483
+  _globals['_LEADERLEASESERVICE']._serialized_start=1486
+  _globals['_LEADERLEASESERVICE']._serialized_end=2273
 # @@protoc_insertion_point(module_scope)

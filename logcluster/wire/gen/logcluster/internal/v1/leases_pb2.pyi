@@ -26,11 +26,14 @@ class LedPartition(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.bytes
     partition: _builtins.int
     group: _builtins.str
     """Empty for AppendUnique."""
+    user: _builtins.str
+    """The user whose share of the leader's pools the request uses. Release 0.13.0 leaves it empty."""
     def __init__(
         self,
         *,
@@ -38,10 +41,11 @@ class LedPartition(_message.Message):
         topic_id: _builtins.bytes = ...,
         partition: _builtins.int = ...,
         group: _builtins.str = ...,
+        user: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
