@@ -121,6 +121,7 @@ class ContextBuilder:
         )
         admin = self._admin_requests(hosted, access)
         admin.seals = authentication.seals
+        admin.on_limit = pools.report
         return NodeContext(
             config=config,
             settings=environment.settings,

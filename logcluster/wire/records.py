@@ -355,8 +355,8 @@ def _small_record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     impairment=record.impairment,
                 )
             )
-        case TopicRecord(name=name, topic_id=topic_id):
-            return pb.MetadataRecord(topic=pb.TopicRecord(name=name, topic_id=topic_id))
+        case TopicRecord(name=name, topic_id=topic_id, owner=owner):
+            return pb.MetadataRecord(topic=pb.TopicRecord(name=name, topic_id=topic_id, owner=owner))
         case RemoveTopicRecord(topic_id=topic_id):
             return pb.MetadataRecord(remove_topic=pb.RemoveTopicRecord(topic_id=topic_id))
         case ConfigRecord(topic=topic, key=key, value=value):
@@ -453,7 +453,7 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
     "unregister_broker": lambda message: UnregisterBrokerRecord(
         broker_id=message.broker_id, broker_epoch=message.broker_epoch
     ),
-    "topic": lambda message: TopicRecord(name=message.name, topic_id=TopicId(message.topic_id)),
+    "topic": lambda message: TopicRecord(name=message.name, topic_id=TopicId(message.topic_id), owner=message.owner),
     "remove_topic": lambda message: RemoveTopicRecord(topic_id=TopicId(message.topic_id)),
     "config": lambda message: ConfigRecord(
         topic=message.topic, key=message.key, value=message.value if message.HasField("value") else None

@@ -14,6 +14,7 @@ from typing import Final
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.config import NodeConfig
 from logcluster.config.dynamic import Setting, all_settings, find_setting, public_text
 from logcluster.config.live import LiveSettings
 from logcluster.config.sections import Scope
@@ -56,6 +57,10 @@ class NodeSettingRequests:
         self._voters = voters
         self._channels = channels
         self._clock = clock
+
+    @property
+    def current(self) -> NodeConfig:
+        return self._settings.current
 
     async def describe(self, request: pb.DescribeSettingsRequest) -> pb.DescribeSettingsResponse:
         """Return the definitions, the stored values and the values in effect. An unreachable node has an error.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from logcluster.core.controller.replica_shares import ReplicaShare
 from logcluster.core.controller.requests import CreateTopics, Result
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.topics import Topics
@@ -26,7 +27,7 @@ class PreparedTopics:
         created: only the new topics, with their indexes.
         delta: the changes of their entry.
         basis: the image for which they were prepared.
-        if_standby_source: the condition of the request.
+        if_standby_source, share: the conditions of the request.
     """
 
     result: Result
@@ -34,6 +35,7 @@ class PreparedTopics:
     delta: MetadataDelta
     basis: MetadataImage
     if_standby_source: str
+    share: ReplicaShare
 
     def is_current(self, state: ControllerState) -> bool:
         """Would the request be decided in the same way now?"""
@@ -41,6 +43,7 @@ class PreparedTopics:
         return (
             image.brokers is self.basis.brokers
             and state.partition_count + self.created.partition_count <= PARTITIONS_PER_CLUSTER_MAX
+            and self.share.used(self.created.image) <= self.share.remaining(image)
             and image.feature_level == self.basis.feature_level
             and not self.created.image.topic_ids.keys() & image.topic_ids.keys()
             and handovers_of(image) == handovers_of(self.basis)
@@ -60,7 +63,7 @@ def prepare(request: CreateTopics, topics: Topics, state: ControllerState) -> St
             yield PARTITIONS_PER_STEP
     image, delta = draft.build(offset=0, term=0)
     created = yield from ControllerState.building(image)
-    return PreparedTopics(result, created, delta, basis, request.if_standby_source)
+    return PreparedTopics(result, created, delta, basis, request.if_standby_source, request.share)
 
 
 def partitions_wanted(request: CreateTopics) -> int:

@@ -11,6 +11,7 @@ from enum import Enum
 
 from logcluster.core.controller.balance_requests import BalanceRequest
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves, ReassignmentResult
+from logcluster.core.controller.replica_shares import UNLIMITED, ReplicaShare
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
 from logcluster.core.metadata.records import MetadataRecord, RemoteLogRecord
 from logcluster.model.errors import LogClusterError
@@ -241,6 +242,7 @@ class CreateTopics:
     validate_only: bool = False
     by_cluster: bool = False
     if_standby_source: str = ""
+    share: ReplicaShare = UNLIMITED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -283,6 +285,7 @@ class CreatePartitions:
     validate_only: bool = False
     if_standby_source: str = ""
     """Unless it is empty, the `standby.source` that the topic must have."""
+    share: ReplicaShare = UNLIMITED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

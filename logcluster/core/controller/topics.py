@@ -104,7 +104,7 @@ class Topics:
         counts = Counter(topic.name for topic in request.topics)
         records: list[MetadataRecord] = []
         results: list[TopicResult] = []
-        created = 0
+        created, room = 0, request.share.remaining(self._state.image)
         for topic in request.topics:
             try:
                 if counts[topic.name] > 1:
@@ -115,6 +115,8 @@ class Topics:
                 topic_records, assignments = yield from self._create_one(
                     self._fit_to_cluster(topic) if request.by_cluster else topic, pending_partitions=created
                 )
+                if (replica_count := len(assignments) * len(assignments[0])) > room:
+                    raise request.share.refusal()
                 if records and len(records) + len(topic_records) > METADATA_BATCH_RECORDS_MAX:
                     raise InvalidPartitions(
                         "too many partitions for one request", hint="create fewer topics or partitions at a time"
@@ -125,7 +127,8 @@ class Topics:
             first = topic_records[0]
             assert isinstance(first, TopicRecord)
             created += len(assignments)
-            records.extend(topic_records)
+            room -= replica_count
+            records += (replace(first, owner=request.share.owner), *topic_records[1:])
             results.append(
                 TopicResult(
                     name=topic.name,
@@ -354,6 +357,9 @@ class Topics:
         if request.partitions > PARTITIONS_PER_TOPIC_MAX or added > METADATA_BATCH_RECORDS_MAX:
             raise InvalidPartitions(f"a topic may have at most {PARTITIONS_PER_TOPIC_MAX} partitions")
         replication_factor = len(topic.partitions[0].target_replicas)
+        share = request.share._replace(owner=topic.owner)
+        if request.share.owner and added * replication_factor > share.remaining(self._state.image):
+            raise share.refusal()
         if request.assignments:
             assignments = list(request.assignments)
             if len(assignments) != added:

@@ -95,6 +95,8 @@ PARKING_LEVEL: Final = 4
 """From here on a queue may store waiting records in pages; older brokers would lose them."""
 TIERING_LEVEL: Final = 3
 """From here on every node knows which records are in the object store; older leaders could not serve them."""
+TOPIC_OWNERS_LEVEL: Final = 4
+"""From here on a topic may name the user who created it; older nodes would drop that from snapshots."""
 IMPAIRMENTS_LEVEL: Final = 4
 """From here on a broker may be impaired; older leaders would take it back into their in-sync replicas."""
 UNCLEAN_EPOCH_LEVEL: Final = 4
@@ -103,6 +105,8 @@ UNCLEAN_EPOCH_LEVEL: Final = 4
 
 def level_needed(record: MetadataRecord) -> int:
     """The lowest level at which a record may be written."""
+    if isinstance(record, TopicRecord) and record.owner:
+        return TOPIC_OWNERS_LEVEL
     is_gateway = isinstance(record, RegisterBrokerRecord) and record.is_gateway
     return GATEWAYS_LEVEL if is_gateway else _level_of_kind(record)
 

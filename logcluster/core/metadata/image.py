@@ -61,6 +61,7 @@ class TopicImage:
     partitions: ChunkedMap[PartitionRegistration]
     config: Mapping[str, str]
     remote_logs: ChunkedMap[RemoteLog] = field(default_factory=ChunkedMap)
+    owner: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -305,10 +306,12 @@ class _TopicDraft:
     partitions: ChunkedMapDraft[PartitionRegistration]
     config: dict[str, str]
     remote_logs: ChunkedMapDraft[RemoteLog]
+    owner: str
 
     def build(self) -> TopicImage:
         return TopicImage(
             name=self.name,
+            owner=self.owner,
             topic_id=self.topic_id,
             partitions=ChunkedMap.of(self.partitions),
             config=self.config,
@@ -476,7 +479,7 @@ class MetadataDraft:
             if topic is None:
                 raise InvariantViolation("a record refers to an existing topic", topic_id=topic_id.hex())
             partitions, remote_logs = ChunkedMapDraft(topic.partitions), ChunkedMapDraft(topic.remote_logs)
-            draft = _TopicDraft(topic.name, topic_id, partitions, dict(topic.config), remote_logs)
+            draft = _TopicDraft(topic.name, topic_id, partitions, dict(topic.config), remote_logs, topic.owner)
             self._drafts[topic_id] = draft
         return draft
 
@@ -540,7 +543,7 @@ class MetadataDraft:
             raise InvariantViolation("a created topic is new", name=record.name)
         topic_ids[record.name] = record.topic_id
         self._drafts[record.topic_id] = _TopicDraft(
-            record.name, record.topic_id, ChunkedMapDraft(), {}, ChunkedMapDraft()
+            record.name, record.topic_id, ChunkedMapDraft(), {}, ChunkedMapDraft(), record.owner
         )
         if self._notes_changes:
             self._changes.created[record.topic_id] = None

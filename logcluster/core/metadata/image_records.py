@@ -92,7 +92,7 @@ def _broker_records(broker: BrokerRegistration) -> list[MetadataRecord]:
 
 
 def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
-    yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
+    yield TopicRecord(name=topic.name, topic_id=topic.topic_id, owner=topic.owner)
     for partition in topic.partitions.values():
         yield _partition_record(partition)
     for index, remote_log in topic.remote_logs.items():

@@ -78,6 +78,8 @@ class TopicRecord:
 
     name: str
     topic_id: TopicId
+    owner: str = ""
+    """The user whose share of replicas the topic takes, if any. It grants no rights."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

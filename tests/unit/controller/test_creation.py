@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 from support.core.controller_bench import Bench
 
+from logcluster.core.controller.replica_shares import ReplicaShare
 from logcluster.core.controller.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from logcluster.core.controller.state import PARTITIONS_PER_STEP
 from logcluster.core.metadata.records import PartitionRecord
-from logcluster.model.errors import TopicAlreadyExists
+from logcluster.model.errors import LimitExceeded, TopicAlreadyExists
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX
 from logcluster.model.steps import run_all
@@ -89,3 +90,11 @@ def test_topics_with_many_partitions_are_deleted_one_after_another():
     assert [result.error is None for result in results] == [True] * 5 + [False] * 2
     assert [len(records) for _, records in bench.log[first:]] == [2, 2, 1]
     assert bench.controller.state.hosted_count(0) == 0
+
+
+def test_topics_that_are_created_together_or_meanwhile_count_toward_the_share():
+    bench, share, size = Bench(3), ReplicaShare("ann", 10), {"partitions": 6}
+    prepared = run_all(bench.controller.preparing(request(("a", size), share=share)))
+    first, second = bench.do(request(("b", size), ("c", size), share=share))
+    assert first.error is None and isinstance(second.error, LimitExceeded)
+    assert not prepared.is_current(bench.controller.state)

@@ -30,22 +30,33 @@ from logcluster.broker.requests.admin.retries import Evidence, change_with_retri
 from logcluster.broker.requests.audit import DONE, REFUSED, audited, log_change, log_failed_change
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.quotas import Quotas
-from logcluster.core.controller.requests import AlterGroupConfig, AlterSettings, AlterTopicConfig, DeleteTopics
+from logcluster.core.controller.replica_shares import UNLIMITED, ReplicaShare
+from logcluster.core.controller.requests import (
+    AlterGroupConfig,
+    AlterSettings,
+    AlterTopicConfig,
+    CreatePartitions,
+    CreateTopics,
+    DeleteTopics,
+)
 from logcluster.core.controller.rights_requests import ImportRights
 from logcluster.core.metadata.config_keys import ConfigKey
+from logcluster.core.metadata.feature_levels import TOPIC_OWNERS_LEVEL
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
-from logcluster.model.caller import Caller
+from logcluster.model.caller import NODE_USER, Caller
 from logcluster.model.errors import (
     InvalidConfig,
     LeaderNotAvailable,
+    LimitExceeded,
     NotController,
     RequestTimedOut,
     UnknownTopicOrPartition,
 )
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
+from logcluster.model.principals import UserIndex
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 FORWARD_TIMEOUT_MS: Final = 20_000
@@ -111,6 +122,8 @@ class AdminRequests:
         """Encrypts the secrets of new access keys. Set by the node."""
         self.pauses: PauseDetector | None = None
         """Set by the node."""
+        self.on_limit: Callable[[str, str], None] = lambda _limit, _user: None
+        """Set by the node; see `Pools.report`."""
         self.settings_checks: list[Callable[[AlterSettings], Awaitable[None]]] = []
         """Components add these, to refuse changes because of state that the controller does not have."""
 
@@ -268,6 +281,8 @@ class AdminRequests:
             try:
                 config = None if self._settings is None else self._settings.static
                 controller = ActiveController(driver, self._quorum, self._time_ms, config, self.balancer, self.seals)
+                if isinstance(request, CreateTopics | CreatePartitions):
+                    request = replace(request, share=self._share_of(caller, driver.committed))
                 return await self._execute(controller, caller, request)
             except NotController as error:
                 # This node lost the leadership a moment ago, and applied nothing.
@@ -285,6 +300,17 @@ class AdminRequests:
 
         return await self._client.call(there, timeout_ms=FORWARD_TIMEOUT_MS, retry_unknown=False)
 
+    def _share_of(self, caller: Caller, image: MetadataImage) -> ReplicaShare:
+        user = UserIndex().find(image.rights.users, caller.principal)
+        is_exempt = caller.is_node or caller.principal == NODE_USER or (user is not None and user.is_super)
+        if is_exempt or image.rights.is_open or image.feature_level < TOPIC_OWNERS_LEVEL or self._settings is None:
+            return UNLIMITED
+        return ReplicaShare(caller.principal, self._settings.current.broker.replicas_per_user_max)
+
+    def _report_limit(self, caller: Caller, error: BaseException | None) -> None:
+        if isinstance(error, LimitExceeded):
+            self.on_limit(str(error.facts["limit"]), caller.principal)
+
     async def _execute(self, controller: ActiveController, caller: Caller, request: AdminRequest) -> AdminResult:
         """Execute a request on this node, and write its audit events."""
         operation = operation_of(request)
@@ -296,10 +322,12 @@ class AdminRequests:
         except BaseException as error:
             if is_audited:
                 log_failed_change(caller, operation.audit.record(request), error)
+                self._report_limit(caller, error)
             raise
         if is_audited:
             for record, rejection in operation.audit.outcomes(operation.audit.record(request), result):
                 log_change(caller, record, DONE if rejection is None else REFUSED, rejection)
+                self._report_limit(caller, rejection)
         return result
 
 
