@@ -8,14 +8,14 @@ from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from fuzz.wire import MemoryWire
-from logcluster.api.mqtt.connection import CHECK_INTERVAL_MS, MqttConnection
-from logcluster.api.mqtt.context import ListenerContext
-from logcluster.api.mqtt.listener import MqttListener
-from logcluster.api.mqtt.scheduler import Scheduler
+from logcluster.api.connections.listener import NodeServices
+from logcluster.api.mqtt.connection import MqttConnection
+from logcluster.api.mqtt.listener import CHECK_INTERVAL_MS, MqttListener
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.identity import TokenVerifier
 from logcluster.broker.authentication.logins import ClientLogins
 from logcluster.broker.mqtt.ports import Outcome, Outgoing, Receiver
+from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.config.sections import MqttSection
 from logcluster.core.metadata.rights_image import RightsImage
@@ -30,13 +30,10 @@ from logcluster.core.mqtt.topics import check_name, split_share
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import AuthenticationFailed, LogClusterError
 from logcluster.rpc.certificates import Certificates
-from logcluster.rpc.lane.network import PacedTcpNetwork
 from logcluster.rpc.lane.rounds import Rounds
 from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.runtime.scope import TaskScope
 
 FORBIDDEN: Final = b"forbidden"
 QUIET_TURNS: Final = 4
@@ -216,8 +213,7 @@ class Rig:
         self.authenticator = Authenticator(
             rights=lambda: self.rights, clock=clock, worker=InlineDisk(), random_id=lambda: bytes(16), tokens=tokens
         )
-        self.context = ListenerContext(
-            sessions=self.sessions,
+        services = NodeServices(
             logins=ClientLogins(
                 self.authenticator,
                 Certificates(),
@@ -225,16 +221,17 @@ class Rig:
                 check_access=self._check_access,
                 has_users=lambda: not self.rights.is_open,
             ),
-            settings=settings,
             clock=clock,
-            scheduler=Scheduler(LoopBudget()),
-            scope=TaskScope("mqtt"),
             quotas=Quotas(clock=clock),
+            pools=Pools(clock, has_shares=lambda: not self.rights.is_open),
             budget=budget,
-            random_id=lambda: len(self.wires).to_bytes(16),
+            connections_max=settings.connections_max,
         )
-        self.listener = MqttListener(self.context, network=PacedTcpNetwork(), ssl_context=None)
-        self.listener.ports._rounds = Rounds(CHECK_INTERVAL_MS, lambda _connection: None)
+        self.context = self.listener = MqttListener(
+            MqttConnection, services, self.sessions, settings, lambda: len(self.wires).to_bytes(16)
+        )
+        self.authenticator.on_change(self.listener.on_rights_changed)
+        self.listener._rounds = Rounds(CHECK_INTERVAL_MS, lambda _connection: None)
 
     def _check_access(self, caller: Caller) -> None:
         if caller.principal == ANONYMOUS and not self.rights.is_open:
@@ -270,7 +267,7 @@ class Rig:
 
     async def pass_ms(self, duration_ms: int) -> None:
         for _ in range(duration_ms // CHECK_INTERVAL_MS):
-            for connection in self.listener.ports:
+            for connection in self.listener:
                 connection.check()
             await self.settle()
 
@@ -288,7 +285,7 @@ async def mqtt_rig(
         await rig.listener.stop(0)
         await rig.settle()
     assert not rig.sessions.breaches, rig.sessions.breaches
-    assert not rig.context.totals.incidents, "the listener has met an unexpected error"
+    assert not rig.context.incidents, "the listener has met an unexpected error"
     assert all(session.closed is not None for session in rig.sessions.opened), "a session was left open"
     budget = rig.context.budget
     assert not (budget.size_bytes or budget.waiting_count or budget.unauthenticated.size_bytes), "memory was kept"

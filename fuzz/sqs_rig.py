@@ -12,11 +12,13 @@ from typing import Any, Final, cast
 import h11
 
 from fuzz.wire import MemoryWire
-from logcluster.api.cloud.connection import CHECK_INTERVAL_MS, CloudConnection
+from logcluster.api.cloud.connection import CloudConnection
 from logcluster.api.cloud.exchanges import Exchanges, WatchedMessages, WatchedSignatures
-from logcluster.api.cloud.listener import CloudListener, NodeServices
+from logcluster.api.cloud.listener import CHECK_INTERVAL_MS, CloudListener
 from logcluster.api.cloud.mns.api import MnsApi
 from logcluster.api.cloud.sqs.api import SqsApi
+from logcluster.api.connections.listener import NodeServices
+from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.cloud.http import Request, Response, SignatureRefused
 from logcluster.model.caller import ANONYMOUS, Caller
@@ -25,8 +27,6 @@ from logcluster.model.cloud.queues import CloudAttributes, CloudQueue, MoveTask,
 from logcluster.model.errors import AuthenticationFailed, LogClusterError, QueueNotFound
 from logcluster.model.ids import TopicId
 from logcluster.model.queues import LeaseCounts
-from logcluster.rpc.certificates import Certificates
-from logcluster.rpc.lane.network import PacedTcpNetwork
 from logcluster.rpc.lane.rounds import Rounds
 from logcluster.rpc.request_budget import RequestBudget
 from logcluster.runtime.clock import SystemClock
@@ -145,19 +145,18 @@ class Rig:
         self.wires: list[MemoryWire[CloudConnection]] = []
         self.budget = RequestBudget(refusal_of=self.broker.refusal_of, **budget)
         self.services = NodeServices(
-            clock=clock, random=Random(0), certificates=Certificates(), quotas=Quotas(clock=clock), budget=self.budget
+            clock=clock,
+            pools=Pools(clock, has_shares=lambda: self.broker.has_users),
+            connections_max=connections_max,
+            quotas=Quotas(clock=clock),
+            budget=self.budget,
         )
         broker = cast(Any, self.broker)
         parts = broker, WatchedMessages(broker, exchanges), WatchedSignatures(broker, exchanges)
         self.listener = CloudListener(
-            {"sqs": SqsApi(*parts), "mns": MnsApi(*parts, clock)},
-            exchanges,
-            self.services,
-            network=PacedTcpNetwork(),
-            ssl_context=None,
-            connections_max=connections_max,
+            CloudConnection, self.services, {"sqs": SqsApi(*parts), "mns": MnsApi(*parts, clock)}, exchanges, Random(0)
         )
-        self.listener.ports._rounds = Rounds(CHECK_INTERVAL_MS, lambda _connection: None)
+        self.listener._rounds = Rounds(CHECK_INTERVAL_MS, lambda _connection: None)
 
     def wire(self, *, is_external: bool = False) -> MemoryWire[CloudConnection]:
         self.wires.append(MemoryWire(CloudConnection(self.listener, is_external=is_external)))
@@ -182,7 +181,7 @@ class Rig:
 
     async def pass_ms(self, duration_ms: int) -> None:
         for _ in range(duration_ms // CHECK_INTERVAL_MS):
-            for connection in self.listener.ports:
+            for connection in self.listener:
                 connection.check()
             await self.settle()
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from fuzz.target import CHUNK_SIZES_BYTES, DeafTransport, Target, feed, in_loop
 from logcluster.api import kafka
+from logcluster.api.connections.listener import NodeServices
 from logcluster.api.kafka.codec.fetch import FETCH, read_fetch
 from logcluster.api.kafka.codec.frames import SIZE, SPACE_SIZE_BYTES, Frame, FrameError, FrameReader
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -22,6 +23,8 @@ from logcluster.api.kafka.connection import HEADER, KafkaConnection
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Handler, Request, Served
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.pools import Pools
+from logcluster.broker.requests.quotas import Quotas
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.steps import Steps
 from logcluster.runtime.clock import SystemClock
@@ -113,19 +116,21 @@ def _listener() -> tuple[KafkaListener, _Watched]:
         Served(METADATA, _reading(read_metadata)),
         *(api.served_to(_refuse) for api in _message_apis()),
     ]
+    clock = SystemClock()
+    services = NodeServices(clock=clock, quotas=Quotas(clock=clock), pools=Pools(clock))
     return KafkaListener(
-        map(watched.over, served), clock=SystemClock(), cluster_id="fuzz", broker_id=1, access=Access()
+        KafkaConnection, services, map(watched.over, served), cluster_id="fuzz", broker_id=1, access=Access()
     ), watched
 
 
 async def _ask(frame: bytes) -> None:
     listener, watched = _listener()
-    connection, transport = KafkaConnection(listener, memoryview(bytearray(SPACE_SIZE_BYTES))), DeafTransport()
+    connection, transport = KafkaConnection(listener), DeafTransport()
     connection.connection_made(transport)
     feed(connection, transport, SIZE.pack(len(frame)) + frame, chunk_size_bytes=SPACE_SIZE_BYTES)
-    while connection.open_count:
+    while connection.is_busy():
         await asyncio.sleep(0)
-    connection.close()
+    connection.abort()
     if watched.found:
         raise watched.found.pop()
     assert not listener.incidents, "a background response failed"

@@ -106,7 +106,7 @@ async def _converse(options: int, data: bytes) -> None:
             rig.sessions.finish(error=error[options >> 3 & 3])
             await rig.settle()
         assert wire.is_closed, "the connection outlives its client"
-        assert not list(rig.listener.ports), "the connection keeps its place"
+        assert not list(rig.listener), "the connection keeps its place"
         if not data.startswith(b"G") and wire.output:
             responses = decode_all(bytes(wire.output), wire.connection._terms.version)
             assert isinstance(responses[0], p.ConnAck), "the first response is not CONNACK"

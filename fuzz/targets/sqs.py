@@ -102,7 +102,7 @@ async def _converse(options: int, data: bytes) -> None:
         wire.put_bytes(data, then_eof=True)
         await rig.settle()
         assert wire.is_closed, "the connection outlives its client"
-        assert not list(rig.listener.ports), "the connection keeps its place"
+        assert not list(rig.listener), "the connection keeps its place"
         if b"HEAD" not in data:  # its response has a length but no body
             assert all(response.status < 500 for response in read_responses(bytes(wire.output)))
 

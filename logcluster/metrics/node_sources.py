@@ -108,7 +108,8 @@ def lane_source(lane: LaneServer) -> Source:
 class ClientServer(Statistics, Protocol):
     """The connection statistics of the Kafka, AMQP, MQTT or SQS listener."""
 
-    connections_max: int
+    @property
+    def connections_max(self) -> int: ...
 
 
 def kafka_source(listener: ClientServer) -> Source:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from logcluster.metrics.exposition import Sink, Source
-from logcluster.metrics.node_sources import ClientServer, Statistics
+from logcluster.metrics.node_sources import ClientServer
 
 
-def sqs_source(listener: Statistics, ports: ClientServer, requests: Mapping[tuple[str, str, int], int]) -> Source:
+def sqs_source(listener: ClientServer, requests: Mapping[tuple[str, str, int], int]) -> Source:
     """Connections, waiting receives, and requests by API, action and status."""
 
     def collect(sink: Sink) -> None:
         statistics = listener.statistics()
         sink.put("logcluster_sqs_connections", statistics["connections"])
-        sink.put("logcluster_sqs_connections_max", ports.connections_max)
+        sink.put("logcluster_sqs_connections_max", listener.connections_max)
         sink.put("logcluster_sqs_connections_total", statistics["connections_total"])
         sink.put("logcluster_sqs_connections_refused_total", statistics["connections_refused"])
         sink.put("logcluster_sqs_receives_waiting", statistics["receives_waiting"])

@@ -74,6 +74,10 @@ class NodeAuthentication:
             allows_external_anonymous=config.external.allow_anonymous,
         )
 
+    def is_loading(self) -> bool:
+        """Return whether the node is still starting, and cannot authenticate any client."""
+        return self._rights() is None
+
     def signatures(self, access: Access) -> AccessKeySignatures:
         """Build the signature check of the SQS listener."""
         from logcluster.broker.authentication.signatures import AccessKeySignatures  # other nodes do not wait for it

@@ -102,7 +102,7 @@ class NodeContext:
     pools: Pools
     request_budget: RequestBudget
     shared_connections: SharedConnections
-    """The MQTT and SQS listeners assign it to their `ClientPorts.shared`."""
+    """The MQTT and SQS listeners assign it to their `Slots.shared`."""
 
     # Request handlers, shared by all listeners.
     produce: ProduceHandler

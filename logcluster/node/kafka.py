@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from functools import partial
+from collections.abc import Iterator
+from dataclasses import replace
 
 from logcluster.api.kafka.admin.acls import AclRequests
 from logcluster.api.kafka.admin.broker_settings import broker_settings
@@ -18,13 +18,14 @@ from logcluster.api.kafka.admin.scram_users import ScramUserRequests
 from logcluster.api.kafka.admin.topics import TopicRequests
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid
+from logcluster.api.kafka.connection import KafkaConnection
 from logcluster.api.kafka.coordinators import CoordinatorRequests
 from logcluster.api.kafka.fetch import FetchRequests
 from logcluster.api.kafka.groups.admin import GroupAdminRequests
 from logcluster.api.kafka.groups.classic import ClassicGroupRequests
 from logcluster.api.kafka.groups.consumer import SESSION_TIMEOUT_MS, ConsumerGroupRequests
 from logcluster.api.kafka.groups.offsets import GroupOffsetRequests
-from logcluster.api.kafka.listener import KafkaListener
+from logcluster.api.kafka.listener import RULES, KafkaListener
 from logcluster.api.kafka.metadata import KafkaMetadataRequests
 from logcluster.api.kafka.positions import PositionRequests
 from logcluster.api.kafka.produce import ProduceRequests
@@ -44,62 +45,50 @@ from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.config.sections import GroupsSection, KafkaSection
 from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
-from logcluster.metrics.node_sources import kafka_source, server_source
+from logcluster.metrics.node_sources import kafka_source
 from logcluster.metrics.requests import RequestMeasures
 from logcluster.model.caller import Caller
-from logcluster.node.component import Component, Listener
+from logcluster.node.client_port import ClientPort, node_services
 from logcluster.node.context import NodeContext
 from logcluster.node.groups import Groups
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.queues import Queues
 from logcluster.node.transactions import Transactions
+from logcluster.rpc.lane.network import TcpNetwork
 from logcluster.runtime.scope import TaskScope
 
 
-class Kafka(Component):
+class Kafka(ClientPort):
     """The Kafka listener. It translates Kafka's APIs into the same requests that the other listeners use."""
+
+    listener: KafkaListener
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
-        config, tls, scope = context.config, context.security.tls, TaskScope("kafka")
+        services = node_services(context, RULES, TcpNetwork())
         self._brokers = KafkaBrokers(context.image, broker_id=context.node_id, isolation=context.isolation)
         self._fetch = FetchRequests(context.fetch, self._brokers, clock=context.clock, quotas=context.quotas)
-        self.listener = KafkaListener(
-            (*self._record_apis(), *self._cluster_apis(scope), *self._coordinator_apis()),
-            clock=context.credential_clock,
-            cluster_id=config.cluster.id,
+        listener = KafkaListener(
+            KafkaConnection,
+            # Kafka clients follow leaders, so they are only refused when this broker has nothing left to serve.
+            replace(services, clock=context.credential_clock, is_isolated=lambda: context.isolation.is_replaced),
+            (*self._record_apis(), *self._cluster_apis(services.scope), *self._coordinator_apis()),
+            cluster_id=context.config.cluster.id,
             broker_id=context.node_id,
-            certificates=context.security.certificates,
             authentication=context.authentication.authenticator,
             access=context.access,
-            quotas=context.quotas,
             has_transactions=lambda: context.image().feature_level >= TRANSACTIONS_LEVEL,
-            is_replaced=lambda: context.isolation.is_replaced,
-            ssl=tls.server_context if tls else None,
-            connections_max=config.listeners.connections_max,
-            turns=context.turns,
-            network=context.security.network,
-            scope=scope,
-            budget=context.request_budget,
         )
-        context.isolation.on_cut_off = self.listener.close_connections
-        context.settings.watch(lambda current: current.listeners.connections_max, self._set_connections_max)
-
-    def _set_connections_max(self, connections_max: int) -> None:
-        self.listener.ports.connections_max = connections_max
+        super().__init__(context, listener)
+        context.isolation.on_cut_off = listener.close_connections  # that makes clients refresh their metadata
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
-        metrics.add(server_source({"kafka": self.listener}))
-        metrics.add(kafka_source(self.listener.ports))
+        super().add_metrics(metrics)
+        metrics.add(kafka_source(self.listener))
         if metrics.is_measuring:
             measures = RequestMeasures("kafka")
             self.listener.measure_with(measures)
             metrics.add(measures.collect)
-
-    def listeners(self) -> Sequence[Listener]:
-        port = self._context.config.listeners.kafka_port
-        start = self.listener.start
-        return (Listener("kafka_port", port, start, self.listener.stop, partial(start, is_external=True)),)
 
     async def start(self) -> None:
         self._context.loader.subscribe(self._fetch)

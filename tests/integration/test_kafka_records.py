@@ -330,7 +330,7 @@ async def test_partitions_without_end_are_refused_and_others_are_served_meanwhil
 
         greedy.wire.send(frame(api.api.key, 12, 1, b"\x00" + body))
         ending = asyncio.ensure_future(is_ended())
-        await until(lambda: any(one.open_count for one in cluster.wires[1].connections))
+        await until(lambda: any(one.is_busy() for one in cluster.wires[1].connections))
         assert error_codes(await other.produce((0, batch(b"a")))) == [0]
         order.append("other")
         await ending

@@ -1,6 +1,9 @@
 """One connection of an AMQP client: its handshake, its channels, and the ways in which it ends.
 
 However a connection ends, its channels first apply the commands that they have received.
+
+Clients take a close in reply to their login for a wrong password, whatever its code. So a broker that cannot serve a
+client for the moment continues the handshake without granting anything, and closes with 320 after `connection.open`.
 """
 
 from __future__ import annotations
@@ -9,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final
 
 from logcluster.api.amqp import handshake, methods
 from logcluster.api.amqp.channel import Channel
@@ -18,109 +21,94 @@ from logcluster.api.amqp.errors import AmqpError, ReplyCode
 from logcluster.api.amqp.gate import PublishGate
 from logcluster.api.amqp.intake import Intake
 from logcluster.api.amqp.link import Link
+from logcluster.api.amqp.listener import AmqpListener
+from logcluster.api.amqp.login import credentials, mechanisms
 from logcluster.api.amqp.memory import ContentMemory
 from logcluster.api.amqp.methods import NO_METHOD, Connection, Method
-from logcluster.api.client_ports import peer_of
-from logcluster.broker.authentication.logins import Login
-from logcluster.broker.health.isolation import ISOLATED
+from logcluster.api.connections.connection import Cause, ClientConnection
 from logcluster.core.amqp.frames import HEARTBEAT, METHOD, PROTOCOL_HEADER
 from logcluster.core.amqp.tables import MalformedData
-from logcluster.model.errors import AuthenticationFailed, LogClusterError, RequestError, UnavailableError
+from logcluster.model.errors import (
+    AuthenticationFailed,
+    LogClusterError,
+    OverloadedError,
+    RequestError,
+)
 from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, ConnectionDescription
-from logcluster.rpc.lane.network import LaneProtocol, prepare_transport
-from logcluster.rpc.request_budget import EVICTED, STALLED
 
-if TYPE_CHECKING:
-    from logcluster.api.amqp.listener import AmqpListener
-
-HANDSHAKE_TIMEOUT_MS: Final = 10_000
 CLOSE_OK_TIMEOUT_MS: Final = 3_000
 BACKLOG_BYTES_MAX: Final = 4 * MIB
 """While the commands that wait in a connection's channels are larger than this, it is not read."""
 
 
-class AmqpConnection(LaneProtocol):
-    """Created by the listener for each client.
+class AmqpConnection(ClientConnection):
+    """It keeps its slot until its channels have finished and its exclusive queues are deleted."""
 
-    Args:
-        space: the read buffer, which all connections share.
-    """
+    listener: AmqpListener
+    socket: Link
 
-    def __init__(self, listener: AmqpListener, space: memoryview, *, is_external: bool) -> None:
-        self._listener = listener
-        self._node = listener.context
-        self._space = space
-        self._is_external = is_external
+    def __init__(self, listener: AmqpListener, *, is_external: bool) -> None:
+        super().__init__(listener, is_external=is_external)
         self._header = b""
         self._expected: type[Method] | None = Connection.StartOk
         """The next method of the handshake."""
         self._tuning = listener.offer
         self._properties = handshake.ClientProperties()
-        self._login: Login | None = None
         self._open: ConnectionContext | None = None
         self._channels: dict[int, Channel] = {}
-        self._is_busy = False
-        """A method of the connection itself is in progress, so frames wait."""
+        self._method: asyncio.Task[None] | None = None
+        """A method of the connection itself that is in progress. Frames wait for it."""
+        self._refusal: str | None = None
+        """The reason with which the handshake will end."""
         self._is_ending = self._is_finished = self._is_dropped = self._owes_close_ok = False
         self._had_virtual_host = False
-        self._connected_ms = self._node.clock.now_ms()
-        self._deadline_ms: int | None = None
+        self._connected_ms = self.listener.clock.now_ms()
 
     # The transport
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        prepare_transport(cast(asyncio.Transport, transport))
-        self._peer, self._certificate = peer_of(transport, "amqp", is_external=self._is_external)
-        name = transport.get_extra_info("peername")
+    def make_socket(self, transport: asyncio.Transport) -> Link:
+        link = Link(transport, self.listener.rules.write_buffer_bytes)
+        self._intake = Intake(self, link, self.listener, self._worked)
+        return link
+
+    def begin(self, wait_ms: int) -> None:
+        name = self.socket.transport.get_extra_info("peername")
         self._port = int(name[1]) if isinstance(name, tuple) else 0
-        self._link = Link(cast(asyncio.Transport, transport), on_dead=self._hang_up)
-        self._intake = Intake(self, self._link, self._node, self._worked)
-        if not self._listener.ports.admit(self):
-            self.abort()
-            return
-        if self._node.is_isolated():  # before the handshake, which a client would take for a healthy broker
-            self._hang_up(ISOLATED)
-            return
-        try:
-            self._listener.logins.check(None, self._certificate)
-            wait_ms = self._node.quotas.connected(self._peer.address)
-        except LogClusterError as error:
-            self._hang_up(error.message)
-            return
         if wait_ms:
             self._intake.pause(wait_ms)
-        self._set_deadline(wait_ms + HANDSHAKE_TIMEOUT_MS)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._space if self._open is not None else self._space[: handshake.HANDSHAKE_FRAME_BYTES_MAX]
+        space = self.listener.space
+        return space if self._open is not None else space[: handshake.HANDSHAKE_FRAME_BYTES_MAX]
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._link.has_received = True
-        data = bytes(self._space[:nbytes])
+        self.socket.has_received = True
+        data = bytes(self.listener.space[:nbytes])
         if missing := len(PROTOCOL_HEADER) - len(self._header):
             self._on_header(data[:missing])
             data = data[missing:]
         self._intake.feed(data)
-        if self._login is None:
-            self._node.budget.unauthenticated.hold(self._evicted, self._intake.reader.buffered_bytes)
+        if self.login is None:
+            self.account()
+
+    def input_bytes(self) -> int:
+        return self._intake.reader.buffered_bytes + (0 if self._open is None else self._open.memory.unreserved_bytes)
 
     def _on_header(self, data: bytes) -> None:
         self._header += data
         if not PROTOCOL_HEADER.startswith(self._header):
-            self._link.send(PROTOCOL_HEADER)
+            self.socket.send(PROTOCOL_HEADER)
             self._hang_up(f"the client does not speak AMQP 0-9-1; it began with {self._header!r}")
         elif self._header == PROTOCOL_HEADER:
-            mechanisms = self._listener.logins.mechanisms(self._certificate)
-            self._link.send(handshake.start_frame(self._listener.cluster_id, mechanisms))
+            self.socket.send(handshake.start_frame(self.listener.cluster_id, mechanisms(self.certificate)))
 
     def pause_writing(self) -> None:
-        self._link.set_full(True)
-        self._link.before_flush(self._refill)
+        super().pause_writing()
+        self.socket.before_flush(self._refill)
 
-    def resume_writing(self) -> None:
-        self._link.set_full(False)
-        self._link.before_flush(self._refill)
+    def on_writable(self) -> None:
+        self.socket.before_flush(self._refill)
         asyncio.get_running_loop().call_soon(self._intake.resume)
 
     def _refill(self) -> None:
@@ -131,9 +119,9 @@ class AmqpConnection(LaneProtocol):
         for channel in list(self._channels.values()):
             channel.commands.consumers.refill()
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def on_lost(self) -> None:
         self._is_dropped = True
-        self._link.mute()
+        self.socket.mute()
         if self._open is None or self._is_ending:
             self._disconnect()
             return
@@ -142,16 +130,16 @@ class AmqpConnection(LaneProtocol):
         self._intake.feed(b"")
 
     def _worked(self, seconds: float) -> int:
-        return 0 if self._login is None else self._node.quotas.requested(self._login.caller, seconds)
+        return 0 if self.login is None else self.listener.quotas.requested(self.login.caller, seconds)
 
     # Frames
 
     def takes_frames(self) -> bool:
         context = self._open
         if context is None or self._is_ending:
-            return not self._is_busy
+            return self._method is None
         is_short = context.backlog_bytes >= BACKLOG_BYTES_MAX or (context.memory.is_waiting and not self._is_dropped)
-        return not (is_short or self._is_busy or self._link.is_clogged)
+        return not (is_short or self._method is not None or self.socket.is_clogged)
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
         if self._is_ending:
@@ -168,10 +156,10 @@ class AmqpConnection(LaneProtocol):
             elif number or kind != HEARTBEAT:
                 self._on_stray_frame(kind, number, payload)
         except Exception as error:  # noqa: BLE001 - other connections go on
-            self.fail(self._node.reportable(error), payload[:4] if kind == METHOD else NO_METHOD)
+            self.fail(self.listener.reportable(error), payload[:4] if kind == METHOD else NO_METHOD)
 
     def on_malformed(self, error: MalformedData) -> None:
-        self.fail(self._node.reportable(error), NO_METHOD)
+        self.fail(self.listener.reportable(error), NO_METHOD)
 
     def on_drained(self) -> None:
         if self._is_dropped:
@@ -179,6 +167,8 @@ class AmqpConnection(LaneProtocol):
 
     def _on_stray_frame(self, kind: int, number: int, payload: bytes) -> None:
         """Handle a frame for which there is no open channel."""
+        if self._refusal is not None:
+            raise AmqpError(ReplyCode.CONNECTION_FORCED, self._refusal)
         if kind == HEARTBEAT or not number:
             raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"unexpected frame of type {kind} on channel {number}")
         if self._open is None:
@@ -186,7 +176,7 @@ class AmqpConnection(LaneProtocol):
         if kind == METHOD and payload.startswith(methods.CHANNEL_CLOSE_OK):  # the closes of both sides crossed
             return
         if kind == METHOD and payload.startswith(methods.CHANNEL_CLOSE):
-            self._link.send(methods.encode(number, methods.Channel.CloseOk))
+            self.socket.send(methods.encode(number, methods.Channel.CloseOk))
             return
         if kind != METHOD or not payload.startswith(methods.CHANNEL_OPEN):
             raise AmqpError(ReplyCode.CHANNEL_ERROR, "expected 'channel.open'")
@@ -195,12 +185,12 @@ class AmqpConnection(LaneProtocol):
         if number > (limit := self._tuning.channels_max):
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"channel {number} exceeds the negotiated channel_max ({limit})")
         self._channels[number] = Channel(self._open, number, self._forget_channel)
-        self._node.totals.channels += 1
-        self._link.send(methods.encode(number, methods.Channel.OpenOk))
+        self.listener.totals.channels += 1
+        self.socket.send(methods.encode(number, methods.Channel.OpenOk))
 
     def _forget_channel(self, number: int) -> None:
         if self._channels.pop(number, None) is not None:
-            self._node.totals.channels -= 1
+            self.listener.totals.channels -= 1
 
     # The connection's own methods
 
@@ -213,7 +203,7 @@ class AmqpConnection(LaneProtocol):
             raise AmqpError(ReplyCode.COMMAND_INVALID, f"unexpected method '{methods.name_of(method)}' on channel 0")
         elif kind is Connection.TuneOk:
             self._tuning = handshake.negotiate(self._tuning, method)
-            self._link.watch(self._tuning.heartbeat_s)
+            self.socket.watch(self._tuning.heartbeat_s, self._hang_up)
             self._expected = Connection.Open
         elif kind is Connection.StartOk:
             self._properties = handshake.client_properties(method.client_properties)
@@ -228,34 +218,52 @@ class AmqpConnection(LaneProtocol):
             try:
                 await work()
             except Exception as error:  # noqa: BLE001 - other connections go on
-                refusal = self._node.reportable(error)
-                if self._open is None and isinstance(error, UnavailableError):
-                    # After 541, kombu would give up instead of retrying or trying the next broker.
-                    refusal = AmqpError(ReplyCode.CONNECTION_FORCED, error.message)
-                self.fail(refusal, kind.index.to_bytes(4))
-            self._is_busy = False
+                if isinstance(error, LogClusterError) and (error.retriable or isinstance(error, OverloadedError)):
+                    self.force_close(error.message)
+                else:
+                    self.fail(self.listener.reportable(error), kind.index.to_bytes(4))
+            self._method = None
             self._intake.resume()
 
-        self._is_busy = True
-        self._node.scope.spawn(run(), name="connection")
+        if self._refusal is None:
+            self._method = self.listener.scope.spawn(run(), name="connection")
+        else:
+            self._decline(self._refusal)
+
+    def _cancel_method(self) -> None:
+        if self._method is not None and self._method is not asyncio.current_task():
+            self._method.cancel()
+            self._method = None
+            self._resume_soon()
+
+    def _decline(self, reason: str) -> None:
+        """Reply to the current method of a handshake that will be refused."""
+        if self._expected is Connection.StartOk:
+            self._tune()
+        elif self._expected is Connection.Open and self._properties.ignores_close_code:
+            self._expected = None
+            self.socket.send(methods.encode(0, Connection.OpenOk))
+        else:
+            self.fail(AmqpError(ReplyCode.CONNECTION_FORCED, reason), NO_METHOD)
 
     async def _log_in(self, mechanism: str, response: bytes) -> None:
-        name = self._properties.connection_name
         try:
-            self._login = await self._listener.logins.log_in(mechanism, response, self._peer, self._certificate, name)
+            await self.log_in(credentials(mechanism, response, self.certificate), self._properties.connection_name)
         except RequestError as error:
             message = f"Login was refused using authentication mechanism {mechanism}: {error.message}"
             raise AmqpError(ReplyCode.ACCESS_REFUSED, message) from error
-        self._node.budget.unauthenticated.hold(self._evicted, 0)
+        self._tune()
+
+    def _tune(self) -> None:
         self._expected = Connection.TuneOk
-        self._link.send(handshake.tune_frame(self._tuning))
+        self.socket.send(handshake.tune_frame(self._tuning))
 
     async def _open_virtual_host(self, name: str) -> None:
-        assert self._login is not None, "the client has logged in"
-        node, link, caller = self._node, self._link, self._login.caller
-        self._deadline_ms = None  # the catalog has its own
+        assert self.login is not None, "the client has logged in"
+        node, link, caller = self.listener, self.socket, self.login.caller
+        self.deadline_ms = None  # the catalog has its own
         session = await node.requests.open(caller, name, self)
-        if self._is_ending:
+        if self._is_ending or self._refusal is not None:  # the cancellation came too late
             await node.requests.close(session)
             return
         self._open = ConnectionContext(
@@ -263,12 +271,13 @@ class AmqpConnection(LaneProtocol):
             link=link,
             session=session,
             gate=PublishGate(node.clock, link.send if self._properties.takes_blocks else None, node.is_disk_full),
-            memory=ContentMemory(node.budget, caller, on_granted=self._resume_soon, on_stalled=self._stalled),
+            memory=ContentMemory(node.budget, caller, on_granted=self._resume_soon, on_stalled=self.on_stalled),
             frame_bytes_max=self._tuning.frame_bytes_max,
-            user_name=self._login.user_name,
+            user_name=self.login.user_name,
             takes_cancels=self._properties.takes_cancels,
             fail=self.fail,
             on_progress=self._on_progress,
+            has_room=self.has_room,
         )
         self._open.gate.throttle(session.published(0))  # reconnecting does not escape the quota
         self._intake.reader.frame_bytes_max = self._tuning.frame_bytes_max
@@ -276,14 +285,16 @@ class AmqpConnection(LaneProtocol):
         link.send(methods.encode(0, Connection.OpenOk))
 
     async def _update_secret(self, secret: bytes) -> None:
-        assert self._login is not None, "the client has logged in"
+        logins = self.listener.services.logins
+        assert logins is not None, "this port takes passwords"
+        assert self.login is not None, "the client has logged in"
         assert self._open is not None, "the connection is open"
         try:
-            self._login = await self._listener.logins.renew(self._login, secret, self._peer)
+            self.login = await logins.renew(self.login, secret, self.peer)
         except AuthenticationFailed as error:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"the new secret was refused: {error.message}") from error
-        self._open.session.caller = self._login.caller
-        self._link.send(methods.encode(0, Connection.UpdateSecretOk))
+        self._open.session.caller = self.login.caller
+        self.socket.send(methods.encode(0, Connection.UpdateSecretOk))
 
     def _resume_soon(self) -> None:
         asyncio.get_running_loop().call_soon(self._intake.resume)
@@ -297,24 +308,17 @@ class AmqpConnection(LaneProtocol):
 
     # What the listener and operators use
 
-    def check(self) -> None:
-        """Close the connection if it has missed a deadline, or may no longer stay. Called every second."""
-        if self._deadline_ms is not None and self._node.clock.monotonic_ms() >= self._deadline_ms:
-            if self._is_ending:
-                self._disconnect()
-            else:
-                self._hang_up(f"the handshake did not complete within {HANDSHAKE_TIMEOUT_MS // 1000} s")
+    def on_deadline(self) -> None:
+        reason = f"the handshake did not complete within {self.listener.rules.handshake_timeout_ms // 1000} s"
         if self._is_ending:
-            return
-        if self._node.is_isolated():
-            self.force_close(ISOLATED)
-            return
-        try:
-            self._listener.logins.check(self._login, self._certificate)
-        except LogClusterError as error:
-            self.force_close(error.message)
-            return
-        if (context := self._open) is not None:
+            self._disconnect()
+        elif self._refusal is not None:
+            self.fail(AmqpError(ReplyCode.CONNECTION_FORCED, self._refusal), NO_METHOD)
+        else:
+            self.force_close(reason)
+
+    def on_check(self) -> None:
+        if (context := self._open) is not None and not self._is_ending:
             context.gate.check()
             had, self._had_virtual_host = self._had_virtual_host, context.session.has_virtual_host
             if had and not self._had_virtual_host:
@@ -331,10 +335,10 @@ class AmqpConnection(LaneProtocol):
             protocol="AMQP 0-9-1",
             virtual_host=session.virtual_host,
             principal=session.caller.principal,
-            address=self._peer.address,
+            address=self.peer.address,
             port=self._port,
             name=self._properties.connection_name or self._properties.product,
-            is_encrypted=self._peer.is_encrypted,
+            is_encrypted=self.peer.is_encrypted,
             connected_ms=self._connected_ms,
             channel_count=len(commands),
             unacknowledged_count=sum(len(one.deliveries.unsettled) for one in commands),
@@ -344,22 +348,39 @@ class AmqpConnection(LaneProtocol):
             queues=tuple(sorted({name for one in commands for name in one.consumers.queue_names})),
         )
 
+    def refuse(self, cause: Cause, message: str) -> None:
+        if cause is Cause.STALLED:
+            self.fail(AmqpError(ReplyCode.RESOURCE_ERROR, message), methods.PUBLISH)
+        elif cause in {Cause.EVICTED, Cause.NOT_READING}:
+            self._hang_up(message)
+        elif not self._is_ending:
+            self.force_close(message)
+
     def force_close(self, reason: str) -> None:
-        self.fail(AmqpError(ReplyCode.CONNECTION_FORCED, reason), NO_METHOD)
+        """Close in a way that makes the client connect again."""
+        if self._open is not None:
+            self.fail(AmqpError(ReplyCode.CONNECTION_FORCED, reason), NO_METHOD)
+        elif self._header != PROTOCOL_HEADER:
+            self._hang_up(reason)
+        elif self._refusal is None and not self._is_ending:
+            self._refusal, self.deadline_ms = reason, CLOSE_OK_TIMEOUT_MS
+            if self._method is not None:
+                self._cancel_method()
+                self._decline(reason)
 
     def shut_down(self) -> None:
         """Read no more commands, confirm those that have been received, and then close with code 320."""
-        self._end(_SHUTDOWN)
+        if self._open is None and self._header == PROTOCOL_HEADER:
+            self.force_close(_SHUTDOWN.message)
+        else:
+            self._end(_SHUTDOWN)
 
-    @property
-    def is_finished(self) -> bool:
-        """Whether everything that the client sent has been applied, and its exclusive queues are deleted."""
-        return self._is_finished
+    def is_busy(self) -> bool:
+        return not self._is_finished
 
-    def abort(self) -> None:
-        """Close at once, without waiting for anything."""
+    def on_abort(self) -> None:
         if self._header == PROTOCOL_HEADER:
-            self._link.send(_SHUTDOWN.close_frame(0, NO_METHOD))
+            self.socket.send(_SHUTDOWN.close_frame(0, NO_METHOD))
         self._is_ending = self._is_finished = True
         self._close_channels()
         self._disconnect()
@@ -368,16 +389,16 @@ class AmqpConnection(LaneProtocol):
 
     def fail(self, error: AmqpError, cause: bytes) -> None:
         """Close the connection with an error. `cause` identifies the method that failed."""
-        if not self._link.is_muted:
-            self._node.totals.errors[error.code] += 1
-            self._listener.log_ending(self._peer, self._login, error.text)
+        if not self.socket.is_muted:
+            self.listener.totals.errors[error.code] += 1
+            self.listener.log_ending(self.peer, self.login, error.text)
             self._send_close(error, cause)
         self._end()
 
     def _send_close(self, error: AmqpError, cause: bytes) -> None:
-        self._link.send(error.close_frame(0, cause))
-        self._link.mute()
-        self._set_deadline(CLOSE_OK_TIMEOUT_MS)
+        self.socket.send(error.close_frame(0, cause))
+        self.socket.mute()
+        self.deadline_ms = CLOSE_OK_TIMEOUT_MS
 
     def _on_method_while_ending(self, payload: bytes) -> None:
         if payload.startswith(methods.CONNECTION_CLOSE_OK):
@@ -388,49 +409,37 @@ class AmqpConnection(LaneProtocol):
                 self._send_close_ok()
 
     def _send_close_ok(self) -> None:
-        self._link.is_muted = False
-        self._link.send(methods.encode(0, Connection.CloseOk))
-        self._link.mute()
+        self.socket.is_muted = False
+        self.socket.send(methods.encode(0, Connection.CloseOk))
+        self.socket.mute()
         self._intake.close()
-        self._set_deadline(CLOSE_OK_TIMEOUT_MS)  # some clients miss a response that comes together with the end
+        self.deadline_ms = CLOSE_OK_TIMEOUT_MS  # some clients miss a response that comes together with the end
 
     def _hang_up(self, reason: str) -> None:
-        self._listener.log_ending(self._peer, self._login, reason)
+        self.listener.log_ending(self.peer, self.login, reason)
         self._disconnect()
 
-    def _evicted(self) -> None:
-        self._node.budget.evictions_total += 1
-        self._hang_up(EVICTED)
-
-    def _stalled(self) -> None:
-        self._node.budget.evictions_total += 1
-        self.fail(AmqpError(ReplyCode.RESOURCE_ERROR, STALLED), methods.PUBLISH)
-
-    def _set_deadline(self, delay_ms: int) -> None:
-        self._deadline_ms = self._node.clock.monotonic_ms() + delay_ms
-
     def _disconnect(self) -> None:
-        """Close the socket. The connection keeps its place until its channels have finished."""
-        self._is_dropped, self._deadline_ms = True, None
-        self._link.close()
+        self._is_dropped = True
         self._intake.close()
-        self._node.budget.unauthenticated.hold(self._evicted, 0)
+        self.close()
         self._end()
-        if self._is_finished:
-            self._listener.ports.remove(self)
+        if self._is_finished and self.is_lost:
+            self.release()
 
     def _end(self, farewell: AmqpError | None = None) -> None:
         if self._is_ending:
             return
         self._is_ending = True
         if (context := self._open) is None:
+            self._cancel_method()
             self._finished(farewell)
             return
         context.is_ending = True
         context.gate.end()
         for channel in list(self._channels.values()):
             channel.finish()
-        self._node.scope.spawn(self._finish(context, farewell), name="close")
+        self.listener.scope.spawn(self._finish(context, farewell), name="close")
         self._resume_soon()
 
     async def _finish(self, context: ConnectionContext, farewell: AmqpError | None) -> None:
@@ -438,7 +447,7 @@ class AmqpConnection(LaneProtocol):
             await asyncio.wait(list(context.tasks))
         self._close_channels()
         with suppress(LogClusterError):  # the catalog keeps trying
-            await self._node.requests.close(context.session)
+            await self.listener.requests.close(context.session)
         self._finished(farewell)
 
     def _close_channels(self) -> None:

@@ -209,7 +209,8 @@ class Consumers:
         link, add_tag, is_no_ack = context.link, self._deliveries.unsettled.add, one.window.is_no_ack
         room, turns = self._prefetch.room(one.window), context.listener.turns
         sent: list[Delivered] = []
-        while one.held and len(sent) < room and not link.is_full:
+        has_room = context.has_room()
+        while has_room and one.held and len(sent) < room and not link.is_full:
             if turns.is_full and self._own_turn_cost <= 0 and _has_large_properties(one.held[0]):
                 self._yield()
                 break

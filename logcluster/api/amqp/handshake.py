@@ -37,6 +37,11 @@ class ClientProperties(NamedTuple):
     takes_cancels: bool = False
     takes_blocks: bool = False
 
+    @property
+    def ignores_close_code(self) -> bool:
+        """Whether any close before `connection.open-ok` means "access denied" to it, as to pika and Go's client."""
+        return self.product.startswith(("Pika", "AMQP 0.9.1 Client"))
+
 
 class Tuning(NamedTuple):
     """The limits of a connection."""

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from logcluster.api.amqp.context import ListenerContext
 from logcluster.api.amqp.handshake import HANDSHAKE_FRAME_BYTES_MAX
 from logcluster.api.amqp.link import Link
+from logcluster.api.amqp.listener import AmqpListener
 from logcluster.core.amqp.frames import BODY, FrameReader
 from logcluster.core.amqp.tables import MalformedData
 from logcluster.runtime.loop_budget import TURN_COST_MAX
@@ -41,7 +41,7 @@ class Intake:
         worked: is given the seconds that a batch of frames took, and returns for how many milliseconds to pause.
     """
 
-    def __init__(self, sink: FrameSink, link: Link, listener: ListenerContext, worked: Callable[[float], int]) -> None:
+    def __init__(self, sink: FrameSink, link: Link, listener: AmqpListener, worked: Callable[[float], int]) -> None:
         self.reader = FrameReader(HANDSHAKE_FRAME_BYTES_MAX)
         self._sink = sink
         self._link = link

@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-from logcluster.broker.authentication.identity import Peer
-from logcluster.broker.authentication.logins import ClientLogins, Login
 from logcluster.core.amqp.tables import MalformedData, decode_table
 from logcluster.model.errors import AuthenticationFailed
 
 
-class Logins(ClientLogins):
-    """Authenticates AMQP clients."""
-
-    def mechanisms(self, certificate: bytes | None) -> tuple[str, ...]:
-        return "PLAIN", "AMQPLAIN", "EXTERNAL" if certificate else "ANONYMOUS"
-
-    async def log_in(
-        self, mechanism: str, response: bytes, peer: Peer, certificate: bytes | None, client_id: str
-    ) -> Login:
-        """Authenticate a client. Raises as `admit`, also if the mechanism was not offered."""
-        if mechanism not in (offered := self.mechanisms(certificate)):
-            raise AuthenticationFailed(f"unknown authentication mechanism '{mechanism}'; use {', '.join(offered)}")
-        credentials = _credentials(mechanism, response) if mechanism in ("PLAIN", "AMQPLAIN") else None
-        return await self.admit(credentials, peer, certificate, client_id)
+def mechanisms(certificate: bytes | None) -> tuple[str, ...]:
+    """Return the mechanisms that a client is offered."""
+    return "PLAIN", "AMQPLAIN", "EXTERNAL" if certificate else "ANONYMOUS"
 
 
-def _credentials(mechanism: str, response: bytes) -> tuple[str, str]:
-    """Return the user name and the password."""
+def credentials(mechanism: str, response: bytes, certificate: bytes | None) -> tuple[str, str] | None:
+    """Return the user name and the password, if the mechanism has them. Raises `AuthenticationFailed`."""
+    if mechanism not in (offered := mechanisms(certificate)):
+        raise AuthenticationFailed(f"unknown authentication mechanism '{mechanism}'; use {', '.join(offered)}")
+    if mechanism not in ("PLAIN", "AMQPLAIN"):
+        return None
     try:
         if mechanism == "PLAIN":
             acting_as, name, password = response.decode().split("\0")

@@ -38,6 +38,11 @@ class ContentMemory:
         self._size_bytes = 0
         self._leases: dict[Incoming, Lease] = {}
 
+    @property
+    def unreserved_bytes(self) -> int:
+        """The size of the incomplete messages that the budget does not cover."""
+        return self._size_bytes - sum(message.size_bytes for message in self._leases)
+
     def begin(self, message: Incoming) -> None:
         """Count a message. The caller must call `end`, also after an error.
 

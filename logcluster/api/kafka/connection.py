@@ -10,34 +10,32 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import grpc
 
-from logcluster.api.client_ports import peer_of
+from logcluster.api.connections.connection import Cause, ClientConnection
 from logcluster.api.kafka.api_versions import API_VERSIONS, UNKNOWN_VERSION
+from logcluster.api.kafka.codec.fetch import FETCH
 from logcluster.api.kafka.codec.frames import SIZE, Frame, FrameError, FrameReader
 from logcluster.api.kafka.codec.primitives import READ_ERRORS, after_tags
 from logcluster.api.kafka.codec.produce import PRODUCE
+from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Buffer, Handler, HangUp, Refusal, Request, Served
 from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.api.kafka.session import SASL_AUTHENTICATE_KEY, SASL_HANDSHAKE_KEY, Session
 from logcluster.api.kafka.throttle import Throttle
 from logcluster.broker.authentication.identity import Identity, Peer
-from logcluster.model.caller import NOBODY
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import AuthenticationFailed, LogClusterError, Overloaded
 from logcluster.rpc.callers import CLIENT_ID_LENGTH_MAX
 from logcluster.rpc.lane.connection import write_parts
-from logcluster.rpc.lane.network import LaneProtocol, abort_later, prepare_transport
-from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
+from logcluster.rpc.request_budget import Lease
 from logcluster.runtime.cpu_time import CpuTimer
 from logcluster.runtime.eager_task import EagerTask
 from logcluster.runtime.event_log import get_logger
 from logcluster.wire.status import status_code_of
-
-if TYPE_CHECKING:
-    from logcluster.api.kafka.listener import KafkaListener
 
 HEADER: Final = Struct(">hhih")
 """API, version, correlation id, length of the client id (-1: none)."""
@@ -58,10 +56,6 @@ REQUESTS_PER_TURN: Final = 100
 """So many requests that are answered at once are taken before others get their turn of the event loop."""
 PARTING_S: Final = 0.5
 """So long a client has to read its last answer, and to go by itself."""
-CLOSE_TIMEOUT_S: Final = 5.0
-"""A peer that takes nothing must not keep the socket open for ever."""
-SILENT_ROUNDS_MAX: Final = 10
-"""A connection on which nothing has happened for so many rounds of its listener is closed."""
 BEFORE_SESSION: Final = frozenset({API_VERSIONS.key, SASL_HANDSHAKE_KEY, SASL_AUTHENTICATE_KEY})
 """What is served when a session has ended."""
 OK: Final = grpc.StatusCode.OK.value[0]
@@ -103,20 +97,16 @@ class _Exchange:
         self.lease: Lease | None = None
 
 
-class KafkaConnection(LaneProtocol):
-    """Reads requests from one Kafka client, dispatches them and writes the responses. Created by the listener.
+class KafkaConnection(ClientConnection):
+    """Reads requests from one Kafka client, dispatches them and writes the responses."""
 
-    Args:
-        space: see `FrameReader`.
-    """
+    listener: KafkaListener
 
-    def __init__(self, listener: KafkaListener, space: memoryview, *, is_external: bool = False) -> None:
-        self.caller = NOBODY._replace(is_external=is_external)
+    def __init__(self, listener: KafkaListener, *, is_external: bool = False) -> None:
+        super().__init__(listener, is_external=is_external)
         self.is_closed = False
-        self._listener = listener
         self._throttle = Throttle(listener.quotas, self._start_waiting)
-        self._reader = FrameReader(space, is_let_in=lambda: listener.lets_in(self.caller))
-        self._transport: asyncio.Transport | None = None
+        self._reader = FrameReader(listener.space, is_let_in=lambda: listener.lets_in(self.caller))
         self.session = Session(Peer(listener="kafka", address="", is_encrypted=False))
         self.gaps = SequenceGaps()
         self._client_id = b""
@@ -126,53 +116,21 @@ class KafkaConnection(LaneProtocol):
         self._out: list[Buffer] = []
         self._out_size_bytes = 0
         self._task: asyncio.Task[None] | None = None
-        self._is_starting = False
-        self._is_flush_due = False
-        self._is_write_paused = False
-        self._is_read_paused = False
-        self._is_finishing = False
-        self._silent_rounds = 0
+        self._writable: asyncio.Event | None = None
+        self._is_starting = self._is_flush_due = self._is_finishing = self._has_slot = self._has_received = False
         self._unsent_size_bytes = 0
         self._has_large_frame = False
         self._lease: Lease | None = None
         """Of the large frame that is arriving."""
         self._leases: dict[int, Lease] = {}
         """Of frames that wait for their turn, by `id`."""
-        self._is_counted = False
-        """It holds something in the pool of unauthenticated connections."""
-        self._is_let_in = False
-        """Seen to need no further authentication."""
         self.on_end: tuple[Callable[[], None], ...] = ()
 
     # -- asyncio's side ------------------------------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
-        prepare_transport(self._transport)
-        peer, certificate = peer_of(transport, "kafka", is_external=self.caller.is_external)
-        self.session, address = Session(peer), peer.address
-        self.caller = self.caller._replace(listener="kafka", address=address)
-        self._listener.connection_opened(self)
-        try:
-            self._show(certificate)
-            self._throttle.connected(address)
-        except LogClusterError as error:
-            self.hang_up(error.message)
-
-    def _show(self, certificate: bytes | None) -> None:
-        """Take the client for the holder of its certificate; None: it has none.
-
-        Raises:
-            AuthenticationFailed: that one is shut out.
-        """
-        if certificate:
-            self.session.certificate = certificate
-            certificates = self._listener.certificates
-            refusal = certificates.refusal_of(certificate)
-            if refusal is not None:
-                raise refusal
-            holder = certificates.holder_of(certificate)
-            self.caller = self.caller._replace(principal=holder.principal, is_node=holder.is_node)
+    def begin(self, wait_ms: int) -> None:
+        self.session.peer = self.peer
+        self._throttle.delay(wait_ms)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._reader.buffer()
@@ -180,7 +138,7 @@ class KafkaConnection(LaneProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         if self.is_closed:
             return
-        self._silent_rounds = 0
+        self._has_received = True
         try:
             frames = self._reader.received(nbytes)
         except FrameError as error:
@@ -195,6 +153,8 @@ class KafkaConnection(LaneProtocol):
                 self._waiting.extend(frames)
             self._waiting_size_bytes += sum(map(len, frames))
             self._start_waiting()
+        elif self.user is None:
+            self._set_reading()
 
     def _follow_large_frame(self, frames: list[Frame]) -> None:
         """Reserve memory for a large frame that has begun, note its progress, and pass the lease on at its end."""
@@ -202,52 +162,47 @@ class KafkaConnection(LaneProtocol):
         if not reader.large_size_bytes:
             self._has_large_frame, self._lease = False, None
             if lease is not None:
-                lease.is_arriving = self._is_write_paused
+                lease.is_arriving = self.socket.is_full
                 self._leases[id(frames[0])] = lease
         elif not self._has_large_frame:
             self._has_large_frame = True
             if not self._is_unauthenticated():
-                self._lease = self._listener.budget.reserve(
-                    self.caller, reader.large_size_bytes, on_granted=self._set_reading, on_stalled=self._stalled
+                self._lease = self.listener.budget.reserve(
+                    self.caller, reader.large_size_bytes, on_granted=self._set_reading, on_stalled=self.on_stalled
                 )
             self._set_reading()
         elif lease is not None:
             lease.received_bytes = reader.filled_bytes
 
     def _is_unauthenticated(self) -> bool:
-        self._is_let_in = self._is_let_in or self._listener.lets_in(self.caller)
-        if self._is_let_in:
-            self._hold_unauthenticated(0)
-        return not self._is_let_in
+        if self.user is None and self.listener.lets_in(self.caller):
+            self.set_user(self.caller.principal)
+        return self.user is None
 
-    def _stalled(self) -> None:
-        self._listener.budget.evictions_total += 1
-        self.hang_up(STALLED)
-
-    def _evicted(self) -> None:
-        self._listener.budget.evictions_total += 1
-        self.hang_up(EVICTED)
-        if self._transport is not None:
-            abort_later(self._transport, 0)  # a close would keep the unsent responses
-
-    def eof_received(self) -> bool | None:
-        return None
+    def input_bytes(self) -> int:
+        reader = self._reader
+        if self.user is None:
+            return self._waiting_size_bytes + (reader.large_size_bytes or reader.buffered_bytes)
+        return self._waiting_size_bytes + reader.buffered_bytes - sum(one.size_bytes for one in self._leases.values())
 
     def pause_writing(self) -> None:
-        self._set_write_paused(True)
+        super().pause_writing()
+        self._mark_leases()
         self._set_reading()
 
-    def resume_writing(self) -> None:
-        self._set_write_paused(False)
+    def on_writable(self) -> None:
+        self._mark_leases()
+        if self._writable is not None:
+            self._writable.set()
         self._start_waiting()
 
-    def _set_write_paused(self, is_paused: bool) -> None:
-        self._is_write_paused = is_paused
+    def _mark_leases(self) -> None:
         for lease in self._leases.values():
-            lease.is_arriving = is_paused  # requests behind responses that are not taken wait for the client, too
+            lease.is_arriving = self.socket.is_full  # requests behind unread responses wait for the client, too
 
-    def connection_lost(self, exc: Exception | None) -> None:
+    def on_lost(self) -> None:
         self._end()
+        self.release()
 
     # -- requests ------------------------------------------------------------------------------------------------
 
@@ -267,7 +222,7 @@ class KafkaConnection(LaneProtocol):
             try:
                 request, served = self._read_header(frame)
                 self._start(request, served)
-            except FrameError as error:
+            except (FrameError, Overloaded) as error:
                 self.hang_up(str(error))
         if not self._waiting:
             self._waiting = NOTHING_WAITS
@@ -278,13 +233,13 @@ class KafkaConnection(LaneProtocol):
 
     def _may_start(self) -> bool:
         """Is it the turn of the request that has waited longest?"""
-        if self.is_closed or self._is_write_paused or self._is_finishing or self._throttle.is_on:
+        if self.is_closed or self.socket.is_full or self._is_finishing or self._throttle.is_on:
             return False
         if not self._open:
             return True
         if not self._open[-1].is_direct or len(self._open) >= OPEN_REQUESTS_MAX:
             return False
-        served = self._listener.served.get(int.from_bytes(self._waiting[0][:2], "big"))
+        served = self.listener.served.get(int.from_bytes(self._waiting[0][:2], "big"))
         return served is not None and served.direct is not None
 
     def _read_header(self, frame: Frame) -> tuple[Request, Served]:
@@ -292,20 +247,23 @@ class KafkaConnection(LaneProtocol):
 
         Raises:
             FrameError: it is no request, or one that is not served here.
+            Overloaded: see `claim_slot`.
         """
         bare = self.session.bare_tokens
         if bare is not None:
-            return Request(bare.api, BARE_TOKEN, 0, self.caller, frame, 0, self, self._listener.turns), bare
+            return Request(bare.api, BARE_TOKEN, 0, self.caller, frame, 0, self, self.listener.turns), bare
         if len(frame) < HEADER.size:
             raise FrameError("the request has no header")
         key, version, correlation_id, length = HEADER.unpack_from(frame)
-        served = self._listener.served.get(key)
+        served = self.listener.served.get(key)
         if served is None:
             raise FrameError(f"unsupported API key {key}")
         api = served.api
-        turns = self._listener.turns
+        turns = self.listener.turns
         if key not in BEFORE_SESSION:
-            self._listener.check_session(self.session, self.caller)
+            self.listener.check_session(self.session, self.caller)
+            if not (self._has_slot or self._is_unauthenticated()):
+                self._claim_slot()
         if not api.serves(version):
             if api is API_VERSIONS:
                 return Request(
@@ -330,7 +288,7 @@ class KafkaConnection(LaneProtocol):
         return Request(api, version, correlation_id, self.caller, frame, start, self, turns), served
 
     def _start(self, request: Request, served: Served) -> None:
-        quotas = self._listener.quotas
+        quotas = self.listener.quotas
         if quotas.is_on and request.api is PRODUCE:
             throttle_ms, over_quota = self._throttle.received(request.caller, len(request.frame))
             request = request._replace(throttle_ms=throttle_ms, over_quota=over_quota)
@@ -338,7 +296,7 @@ class KafkaConnection(LaneProtocol):
         if self._leases:
             exchange.lease = self._leases.pop(id(request.frame), None)
         self._open.append(exchange)
-        measure = self._listener.measures.get(request.api.key)
+        measure = self.listener.measures.get(request.api.key)
         if measure is not None:
             measure.request_size_bytes += len(request.frame)
         handler = served.handler
@@ -359,22 +317,38 @@ class KafkaConnection(LaneProtocol):
                 if begun.is_done:
                     return
                 work = begun.rest()
-            self._task = self._listener.scope.spawn(work, name=request.api.name)
+            self._task = self.listener.scope.spawn(work, name=request.api.name)
 
     async def _answer_with(self, handler: Handler, exchange: _Exchange, request: Request) -> None:
         try:
-            quotas = self._listener.quotas
+            quotas = self.listener.quotas
             if quotas.is_timing:
                 worked = CpuTimer(handler(request), quotas.processor)
                 answer = await worked
                 self._throttle.worked(request.caller, worked.seconds)
             else:
                 answer = await handler(request)
+            if self.listener.buffers.used_bytes and request.api is FETCH:
+                size_bytes = sum(map(len, cast(Any, answer)))
+                if size_bytes >= TOGETHER_SIZE_BYTES_MAX and not self.has_room():
+                    answer = None  # the records must not wait in memory
+                    answer = await self._fetch_again(handler, request, size_bytes)
         except Exception as error:  # noqa: BLE001 - whatever it is, others go on
             self._fail(exchange, error)
         else:
             self._task = None
             self._answer(exchange, answer)
+
+    async def _fetch_again(self, handler: Handler, request: Request, size_bytes: int) -> Answer:
+        """Repeat a fetch when the user has room for the response, and reserve that room meanwhile."""
+        while not self.has_room():
+            self._writable = asyncio.Event()
+            await self._writable.wait()
+        self.listener.buffers.add(request.caller.principal, size_bytes)
+        try:
+            return await handler(request)
+        finally:
+            self.listener.buffers.add(request.caller.principal, -size_bytes)
 
     def _fail(self, exchange: _Exchange, error: Exception) -> None:
         """A request cannot be answered: the connection ends, and the text of an unexpected error stays here."""
@@ -388,8 +362,8 @@ class KafkaConnection(LaneProtocol):
             self.hang_up(f"{name}: {error.message}")
         else:
             self._measure(exchange, INTERNAL)
-            self._listener.incidents += 1
-            log.error("kafka_unexpected_error", api=name, error=repr(error), exc_info=error)
+            if self.listener.count_incident():
+                log.error("kafka_unexpected_error", api=name, error=repr(error), exc_info=error)
             self.hang_up("unexpected error")
 
     # -- answers -------------------------------------------------------------------------------------------------
@@ -431,7 +405,7 @@ class KafkaConnection(LaneProtocol):
             code = status_code_of(answer.error).value[0]
         if answer is not None:
             size_bytes = sum(map(len, answer)) + 4
-            if self._listener.quotas.is_on:
+            if self.listener.quotas.is_on:
                 answer = self._throttle.answered(
                     exchange.served.api, exchange.version, self.caller, answer, size_bytes=size_bytes
                 )
@@ -448,7 +422,7 @@ class KafkaConnection(LaneProtocol):
         self._measure(exchange, code, size_bytes)
 
     def _measure(self, exchange: _Exchange, code: int, size_bytes: int = 0) -> None:
-        measure = self._listener.measures.get(exchange.served.api.key)
+        measure = self.listener.measures.get(exchange.served.api.key)
         if measure is not None:
             measure.response_size_bytes += size_bytes
             measure.ended(code, asyncio.get_running_loop().time() - exchange.started_s)
@@ -456,102 +430,90 @@ class KafkaConnection(LaneProtocol):
     def _flush(self) -> None:
         self._is_flush_due = False
         out = self._out
-        if out and self._transport is not None:
+        if out:
             self._out = []
             self._out_size_bytes = 0
-            write_parts(self._transport, out)
+            write_parts(self.socket.transport, out)
+            if self.socket.is_full:
+                self.account()
 
     # -- flow and end --------------------------------------------------------------------------------------------
 
     def _set_reading(self) -> None:
         """Read on, or wait until less is to be done."""
-        is_limited = not self._is_let_in and not self.is_closed and self._count_unauthenticated()
-        if self._transport is None or self.is_closed:
-            return
+        if self.user is None and self._is_unauthenticated():
+            self.account()
         is_behind = (
-            self._is_write_paused
-            or is_limited
+            self.socket.is_full
+            or (self.user is None and self._waiting_size_bytes >= UNAUTHENTICATED_WAITING_BYTES_MAX)
             or (self._lease is not None and not self._lease.is_granted)
             or (self._throttle.is_on and bool(self._waiting))  # else its end would not be noticed
             or len(self._waiting) + len(self._open) >= OPEN_REQUESTS_MAX
             or self._waiting_size_bytes >= WAITING_SIZE_BYTES_MAX
         )
-        if is_behind != self._is_read_paused:
-            self._is_read_paused = is_behind
-            if is_behind:
-                self._transport.pause_reading()
-            else:
-                self._transport.resume_reading()
-
-    def _count_unauthenticated(self) -> bool:
-        """Report what the connection holds before authentication; returns whether too much waits to read on."""
-        if self._transport is None or not self._is_unauthenticated():
-            return False
-        unsent_bytes = self._transport.get_write_buffer_size()
-        held_bytes = self._waiting_size_bytes + self._reader.large_size_bytes + unsent_bytes
-        self._hold_unauthenticated(held_bytes)
-        return self._waiting_size_bytes >= UNAUTHENTICATED_WAITING_BYTES_MAX
-
-    def _hold_unauthenticated(self, size_bytes: int) -> None:
-        if size_bytes or self._is_counted:
-            self._is_counted = bool(size_bytes)
-            self._listener.budget.unauthenticated.hold(self._evicted, size_bytes)
+        if is_behind == self.socket.is_reading:
+            self.socket.set_reading(not is_behind)
 
     def authenticated(self, identity: Identity) -> None:
-        """From now on the requests are those of this one."""
-        self.session.identity = identity
-        self.caller = self._listener.caller(identity, self.session.peer, self.caller.client_id)
+        """Attribute all further requests to this identity."""
+        assert self.listener.authentication is not None, "SASL requires an authenticator"
+        self.session.identity, self._has_slot = identity, False
+        self.caller = self.listener.authentication.caller(identity, self.peer, self.caller.client_id)
+        with suppress(Overloaded):  # the next request is refused instead, which does not look like a wrong password
+            self._claim_slot()
+
+    def _claim_slot(self) -> None:
+        self.claim_slot(self.caller.principal)
+        self._has_slot = True
+
+    def verify(self) -> None:
+        super().verify()
+        identity, authentication = self.session.identity, self.listener.authentication
+        if identity is not None and authentication is not None and not authentication.is_current(identity):
+            raise AuthenticationFailed("the user's credentials have changed or were revoked")
 
     def slow(self, time_ms: int) -> None:
         """Take up no requests for so long, and say so in the next answer."""
         self._throttle.slow(time_ms)
 
-    def look(self) -> None:
-        """Once in every round of the listener: close a connection on which nothing has happened for long."""
-        assert self._transport is not None
-        unsent_size_bytes = self._transport.get_write_buffer_size()
-        is_answering = (bool(self._open) or self._throttle.is_on) and not unsent_size_bytes
-        if is_answering or unsent_size_bytes != self._unsent_size_bytes:
-            self._unsent_size_bytes = unsent_size_bytes
-            self._silent_rounds = 0
-            return
-        self._silent_rounds += 1
-        if self._silent_rounds > SILENT_ROUNDS_MAX:
-            self.close()
+    def on_check(self) -> None:
+        before, self._unsent_size_bytes = self._unsent_size_bytes, self.socket.unsent_bytes()
+        is_answering = (self._open or self._throttle.is_on) and not self._unsent_size_bytes
+        if (self._has_received or is_answering or before != self._unsent_size_bytes) and not self.is_closed:
+            self._has_received, self.deadline_ms = False, self.listener.rules.handshake_timeout_ms
 
-    @property
-    def open_count(self) -> int:
-        """Requests that are being answered."""
-        return len(self._open)
+    def on_deadline(self) -> None:
+        self._disconnect()
 
-    def finish(self) -> None:
-        """Begin with no other request: the node shuts down."""
+    def is_busy(self) -> bool:
+        return bool(self._open)
+
+    def shut_down(self) -> None:
         self._is_finishing = True
+
+    def refuse(self, cause: Cause, message: str) -> None:
+        self.hang_up(message)  # the protocol has no error for a whole connection
 
     def hang_up(self, reason: str) -> None:
         """End the connection because of what the peer sent, and say so in the log."""
         if not self.is_closed:
-            self._listener.tell_hung_up(self.caller, reason)
-            self.close()
+            self.listener.tell_hung_up(self.caller, reason)
+            self._disconnect()
 
     def _part(self, reason: str) -> None:
         """End the connection behind an answer: some clients miss one that comes together with the end."""
-        self._listener.tell_hung_up(self.caller, reason)
-        self.finish()
+        self.listener.tell_hung_up(self.caller, reason)
+        self.shut_down()
         self._flush()
-        asyncio.get_running_loop().call_later(PARTING_S, self.close)
+        asyncio.get_running_loop().call_later(PARTING_S, self._disconnect)
 
-    def close(self) -> None:
-        """Send what is answered, and close. Idempotent."""
-        transport = self._transport
-        if self.is_closed or transport is None:
-            return
+    def _disconnect(self) -> None:
+        self.on_abort()
+        self.close()
+
+    def on_abort(self) -> None:
         self._flush()
         self._end()
-        has_unsent = transport.get_write_buffer_size() > 0
-        transport.close()
-        if has_unsent:
-            abort_later(transport, CLOSE_TIMEOUT_S)
 
     def _end(self) -> None:
         if self.is_closed:
@@ -564,7 +526,7 @@ class KafkaConnection(LaneProtocol):
             if lease is not None:
                 lease.release()
         self._leases.clear()
-        self._hold_unauthenticated(0)
+        self._waiting_size_bytes = 0
         self._reader.clear()
         self._waiting = NOTHING_WAITS
         self._open = []
@@ -573,6 +535,5 @@ class KafkaConnection(LaneProtocol):
             self._task.cancel()
         self._task = None
         self._throttle.end()
-        self._listener.connection_closed(self)
         for tell in self.on_end:
             tell()

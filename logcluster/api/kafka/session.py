@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, Protocol
 
 from logcluster.api.kafka.requests import Served
@@ -20,25 +19,22 @@ class Authentication(Protocol):
     def begin(self, mechanism: str, peer: Peer) -> Exchange: ...
     def is_current(self, identity: Identity) -> bool: ...
     def caller(self, identity: Identity, peer: Peer, client_id: str) -> Caller: ...
-    def on_change(self, callback: Callable[[], None]) -> None: ...
 
 
 class Session:
     """The authentication state of one connection, for its whole lifetime.
 
     Attributes:
-        certificate: the client's certificate in DER form.
         identity: the identity established by SASL, or None before authentication.
         exchange: the SASL exchange in progress.
         bare_tokens: after SaslHandshake v0, the handler of the following frames, which are SASL tokens without a
             header.
     """
 
-    __slots__ = ("bare_tokens", "certificate", "exchange", "identity", "peer")
+    __slots__ = ("bare_tokens", "exchange", "identity", "peer")
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
-        self.certificate: bytes | None = None
         self.identity: Identity | None = None
         self.exchange: Exchange | None = None
         self.bare_tokens: Served | None = None

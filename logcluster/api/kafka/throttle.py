@@ -82,13 +82,9 @@ class Throttle:
             return answer
         return (TIME.pack(min(due_ms, TIME_MS_MAX)), memoryview(answer[0])[TIME.size :], *answer[1:])
 
-    def connected(self, address: str) -> None:
-        """The client has come.
-
-        Raises:
-            Overloaded: too many come from there.
-        """
-        self.slow(self._quotas.connected(address))
+    def delay(self, time_ms: int) -> None:
+        """Delay the first request of a new connection."""
+        self.slow(time_ms)
         self._due_ms = 0  # no answer tells of it
 
     def end(self) -> None:

@@ -10,9 +10,9 @@ import asyncio
 from collections import deque
 from typing import Final, Protocol
 
-from logcluster.api.mqtt.context import ListenerContext
 from logcluster.api.mqtt.intake import Intake
 from logcluster.api.mqtt.link import Link
+from logcluster.api.mqtt.listener import MqttListener
 from logcluster.api.mqtt.scheduler import SHARE_COST_MAX, Served
 from logcluster.api.mqtt.terms import TOPIC_ALIASES_MAX, Terms
 from logcluster.broker.mqtt.ports import ClientSession, Outcome
@@ -82,7 +82,7 @@ class Conversation:
     )  # fmt: skip
 
     def __init__(
-        self, host: Host, context: ListenerContext, link: Link, session: ClientSession, caller: Caller, terms: Terms
+        self, host: Host, context: MqttListener, link: Link, session: ClientSession, caller: Caller, terms: Terms
     ) -> None:
         self._host = host
         self._context = context

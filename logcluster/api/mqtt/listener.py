@@ -1,90 +1,110 @@
-"""The MQTT listener: accepts connections up to a limit, and closes them when the node stops."""
+"""The MQTT listener: what its connections share, count and log."""
 
 from __future__ import annotations
 
-import ssl
-from functools import partial
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
 
-from logcluster.api.client_ports import ClientPorts
-from logcluster.api.mqtt.connection import CHECK_INTERVAL_MS, MqttConnection
-from logcluster.api.mqtt.context import ListenerContext
-from logcluster.broker.authentication.identity import Peer
+from logcluster.api.connections.listener import ClientListener, NodeServices, PortRules
+from logcluster.api.mqtt.scheduler import Scheduler
 from logcluster.broker.authentication.logins import Login
-from logcluster.core.mqtt.reasons import MqttError
+from logcluster.broker.mqtt.ports import Sessions
+from logcluster.config.sections import MqttSection
+from logcluster.core.mqtt.codec.packets import FAILURE
+from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
+from logcluster.model.caller import Caller
+from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB
-from logcluster.rpc.lane.network import LaneNetwork
-from logcluster.rpc.lane.rounds import Rounds
+from logcluster.rpc.lane.network import LaneProtocol
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.log_rate_limit import LogRateLimit
 
-READ_BYTES_MAX: Final = 64 * KIB
+DROPS_LOG_INTERVAL_MS: Final = 10_000
+CHECK_INTERVAL_MS: Final = 500
+CONNECT_TIMEOUT_MS: Final = 10_000
+RULES: Final = PortRules(
+    "mqtt",
+    "mqtt.connections_max",
+    read_bytes_max=64 * KIB,
+    write_buffer_bytes=64 * KIB,
+    check_interval_ms=CHECK_INTERVAL_MS,
+    handshake_timeout_ms=CONNECT_TIMEOUT_MS,
+)
 
 log = get_logger("mqtt")
 
 
-class MqttListener:
-    """Serves the MQTT port and its external counterpart, which share all limits.
+@dataclass(slots=True)
+class Totals:
+    """The listener's counts since the start.
 
     Attributes:
-        space: the read buffer, which all connections share.
+        refused: messages with QoS 1 or 2 that got a negative acknowledgement or ended their connection.
+        dropped: messages with QoS 0 that were refused, or may not have been stored.
+        oversized: messages that were not delivered because of the client's maximum packet size.
+        errors: connections that were refused or closed, by reason.
     """
 
-    def __init__(self, context: ListenerContext, *, network: LaneNetwork, ssl_context: ssl.SSLContext | None) -> None:
-        self.context = context
-        self.space = memoryview(bytearray(READ_BYTES_MAX))
-        self.ports: ClientPorts[MqttConnection] = ClientPorts(
-            clock=context.clock,
-            network=network,
-            ssl_context=ssl_context,
-            connections_max=context.settings.connections_max,
-            rounds=Rounds(CHECK_INTERVAL_MS, MqttConnection.check),
-            log_refusal=self._log_refusal,
-        )
-        context.logins.on_change(self._on_rights_changed)
+    published: int = 0
+    acknowledged: int = 0
+    refused: int = 0
+    dropped: int = 0
+    delivered: int = 0
+    oversized: int = 0
+    errors: dict[Reason, int] = field(default_factory=lambda: {reason: 0 for reason in Reason if reason >= FAILURE})
 
-    async def start(self, host: str, port: int, *, is_external: bool = False) -> int:
-        """Listen, and return the port.
 
-        Raises:
-            OSError: the address cannot be bound.
-        """
-        return await self.ports.listen(partial(MqttConnection, self, is_external=is_external), host, port)
+class MqttListener(ClientListener):
+    """`settings` has the current values. A connection keeps the limits that it was told."""
 
-    async def stop(self, grace_ms: int) -> None:
-        """Wait up to `grace_ms` for the messages that are being stored, and close all connections with reason 0x8B.
+    def __init__(
+        self,
+        accept: Callable[..., LaneProtocol],
+        services: NodeServices,
+        sessions: Sessions,
+        settings: MqttSection,
+        random_id: Callable[[], bytes],
+    ) -> None:
+        super().__init__(accept, services, RULES)
+        self.sessions, self.settings, self.random_id = sessions, settings, random_id
+        self.scheduler = Scheduler(self.turns)
+        self.totals = Totals()
+        self._drops = LogRateLimit(self.clock, DROPS_LOG_INTERVAL_MS)
 
-        Cancellation: the listener stays stopping; call again with 0 to finish at once.
-        """
-        await self.ports.drain(grace_ms, finish=MqttConnection.shut_down, is_busy=lambda one: not one.is_finished)
-        for connection in self.ports:
-            connection.abort()
-            self.ports.remove(connection)
-        await self.context.scope.close()
+    def log_refusal(self) -> None:
+        log.warning("mqtt_connections_refused", refused_total=self.refused_total, connections_max=self.connections_max)
 
-    def statistics(self) -> dict[str, int]:
-        """Return the counts that every listener has."""
-        running, incidents = self.context.scope.task_count, self.context.totals.incidents
-        return self.ports.statistics() | {"handlers_running": running, "handlers_refused": 0, "incidents": incidents}
-
-    def count_ending(self, peer: Peer, login: Login | None, error: MqttError) -> None:
+    def log_ending(self, address: str, login: Login | None, error: MqttError) -> None:
         """Count a connection that is refused or closed, and log it at a limited rate."""
-        self.context.totals.errors[error.reason] += 1
-        if self.ports.count_ending():
+        self.totals.errors[error.reason] += 1
+        if self.count_ending():
             log.warning(
                 "mqtt_connection_ended",
-                address=peer.address,
+                address=address,
                 principal="" if login is None else login.caller.principal,
                 client_id="" if login is None else login.caller.client_id,
                 code=error.reason.name.lower(),
                 reason=error.message,
-                ended_total=self.ports.ended_total,
+                ended_total=self.ended_total,
             )
 
-    def _log_refusal(self) -> None:
-        ports = self.ports
-        log.warning(
-            "mqtt_connections_refused", refused_total=ports.refused_total, connections_max=ports.connections_max
-        )
+    def reportable(self, error: Exception) -> MqttError:
+        """Return what the client is told about an error. The text of an unexpected one stays in the log."""
+        if isinstance(error, MqttError | LogClusterError):
+            return mqtt_error(error)
+        if self.count_incident():
+            log.error("mqtt_unexpected_error", error=repr(error), exc_info=error)
+        return MqttError(Reason.UNSPECIFIED_ERROR, "unexpected error; see the broker's log")
 
-    def _on_rights_changed(self) -> None:
-        self.context.rights_version += 1
+    def count_dropped(self, caller: Caller, count: int, error: MqttError) -> None:
+        """Count messages with QoS 0 that failed. Their publisher cannot be told, so they are logged."""
+        self.totals.dropped += count
+        if self._drops.is_due():
+            log.warning(
+                "mqtt_publishes_dropped",
+                principal=caller.principal,
+                client_id=caller.client_id,
+                reason=error.message,
+                dropped_total=self.totals.dropped,
+            )

@@ -1,24 +1,36 @@
-"""Celery's transport keeps trying when it reaches a broker that is still starting."""
+"""Real clients do not take a handshake that the broker cannot serve yet for a refused login."""
 
 from __future__ import annotations
 
 from typing import Any
 
 import kombu
+import pika
 import pytest
 
-from logcluster.api.amqp.login import Logins
+from logcluster.broker.authentication.logins import ClientLogins
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.model.errors import BrokerNotAvailable
 
+STEPS = [(ClientLogins, "admit"), (RoutingRequests, "open")]
 
-@pytest.mark.parametrize(("owner", "step"), [(Logins, "log_in"), (RoutingRequests, "open")])
+
+async def refuse(*_: Any) -> None:
+    raise BrokerNotAvailable("try again later")
+
+
+@pytest.mark.parametrize(("owner", "step"), STEPS)
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+def test_pika_reports_a_forced_close(gateway_url: str, monkeypatch: pytest.MonkeyPatch, owner: type, step: str) -> None:
+    monkeypatch.setattr(owner, step, refuse)
+    with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match=r"320.*try again later"):
+        pika.BlockingConnection(pika.URLParameters(gateway_url)).channel()
+
+
+@pytest.mark.parametrize(("owner", "step"), STEPS)
 def test_kombu_retries_a_handshake_that_the_broker_cannot_serve_yet(
     gateway_url: str, monkeypatch: pytest.MonkeyPatch, owner: type, step: str
 ) -> None:
-    async def refuse(*_: Any) -> None:
-        raise BrokerNotAvailable("this node has not loaded the cluster's users and ACLs yet")
-
     reply_codes = []
 
     def on_error(error: Any, _interval_s: float) -> None:

@@ -116,12 +116,6 @@ def test_frames_are_small_before_the_login(url: str) -> None:
         assert raw.method().reply_code == 501
 
 
-def test_an_unfinished_handshake_is_ended(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.amqp.connection.HANDSHAKE_TIMEOUT_MS", 0)
-    with amqp_socket(url) as raw:
-        assert raw.socket.recv(1) == b""
-
-
 @pytest.mark.long
 def test_a_silent_client_gets_heartbeats_and_is_dropped(url: str) -> None:
     with amqp_socket(url) as raw:

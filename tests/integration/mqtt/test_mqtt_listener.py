@@ -125,7 +125,7 @@ def test_a_subscriber_that_never_reads_costs_little_and_holds_up_nobody(cluster:
         for _ in range(count):
             publisher.publish(b"flood", bytes(50 * KIB))
             reader.message()
-        buffered = [connection._link.transport.get_write_buffer_size() for connection in listener_of(cluster).ports]
+        buffered = [connection.socket.transport.get_write_buffer_size() for connection in listener_of(cluster)]
         assert 0 < max(buffered) < 256 * KIB
 
 

@@ -8,11 +8,16 @@ from struct import Struct
 from types import TracebackType
 from typing import Any, Self
 
+from logcluster.api.connections.listener import NodeServices
 from logcluster.api.kafka.api_versions import API_VERSIONS
 from logcluster.api.kafka.codec.frames import FrameError
+from logcluster.api.kafka.connection import KafkaConnection
 from logcluster.api.kafka.listener import KafkaListener
 from logcluster.api.kafka.requests import Answer, Api, Request, Served
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.pools import Pools
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.rpc.lane.rounds import Rounds
 from logcluster.runtime.clock import SystemClock
 
 DIRECT = Api(key=0, name="Direct", version_min=0, version_max=1, flexible_from=1)
@@ -87,10 +92,23 @@ class Wire:
 
     def __init__(self, served: Iterable[Served] | None = None, **options: Any) -> None:
         self.handlers = Handlers()
+        access, authentication = options.pop("access", Access()), options.pop("authentication", None)
+        clock, idle_ms = options.setdefault("clock", SystemClock()), options.pop("idle_ms_max", 0)
+        quotas, pools = options.pop("quotas", None) or Quotas(clock=clock), Pools(clock, has_shares=bool)
         self.listener = KafkaListener(
+            KafkaConnection,
+            NodeServices(quotas=quotas, pools=pools, ssl_context=options.pop("ssl", None), **options),
             self.handlers.served() if served is None else served,
-            **{"clock": SystemClock(), "cluster_id": "shop", "broker_id": 1, "access": Access(), **options},
+            cluster_id="shop",
+            broker_id=1,
+            access=access,
+            authentication=authentication,
         )
+        if authentication is not None:
+            authentication.on_change(self.listener.on_rights_changed)
+        if idle_ms:
+            self.listener.rules = self.listener.rules._replace(handshake_timeout_ms=idle_ms, check_interval_ms=50)
+            self.listener._rounds = Rounds(50, KafkaConnection.check)
         self.clients: list[Client] = []
 
     async def __aenter__(self) -> Self:
@@ -112,7 +130,7 @@ class Wire:
     @property
     def connections(self) -> list[Any]:
         """The listener's ends."""
-        return list(self.listener.ports)
+        return list(self.listener)
 
 
 class Client:

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from fuzz.mqtt_rig import FORBIDDEN, Rig, mqtt_rig
-from logcluster.api.mqtt.connection import CLOGGED_TIMEOUT_MS, SETTLE_TIMEOUT_MS
+from logcluster.api.connections.connection import CLOGGED_TIMEOUT_MS
+from logcluster.api.mqtt.connection import SETTLE_TIMEOUT_MS
 from logcluster.api.mqtt.conversation import RUNS_MAX
 from logcluster.api.mqtt.terms import TOPIC_ALIASES_MAX
 from logcluster.core.mqtt.codec import packets as p
@@ -277,7 +278,7 @@ async def test_shutdown_acknowledges_what_is_stored_in_time_and_sends_its_reason
     (fast, _), (slow, _) = await rig.open(), await rig.open()
     await fast.send(message(1))
     await slow.send(message(1, b"slow"))
-    for connection in rig.listener.ports:
+    for connection in rig.listener:
         connection.shut_down()
     rig.sessions.finish(b"a")
     assert brief(await fast.send()) == [(p.PUBACK, 1, 0), (p.DISCONNECT, 0x8B)]
@@ -400,7 +401,7 @@ async def test_a_client_that_neither_reads_nor_can_send_is_closed(rig: Rig) -> N
 @pytest.mark.parametrize("reason", [Reason.SERVER_UNAVAILABLE, Reason.NOT_AUTHORIZED])
 async def test_the_session_is_told_whether_an_outage_ended_its_connection(rig: Rig, reason: Reason) -> None:
     wire, session = await rig.open()
-    for connection in rig.listener.ports:
+    for connection in rig.listener:
         connection.end(MqttError(reason, "ended"))
     await wire.send()
     assert session.is_outage == (reason == Reason.SERVER_UNAVAILABLE)

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from fuzz.mqtt_rig import Rig, mqtt_rig
-from logcluster.api.mqtt.connection import CONNECT_TIMEOUT_MS, LINGER_TIMEOUT_MS, OPEN_TIMEOUT_MS
+from logcluster.api.connections.connection import LINGER_TIMEOUT_MS
+from logcluster.api.mqtt.connection import CONNECT_TIMEOUT_MS, OPEN_TIMEOUT_MS
 from logcluster.api.mqtt.terms import CONNECT_BYTES_MAX, TOPIC_ALIASES_MAX
 from logcluster.broker.authentication import authenticator
 from logcluster.broker.authentication.identity import Identity
@@ -124,7 +125,7 @@ async def test_an_unexpected_error_closes_one_connection_and_keeps_its_text(rig:
     (connack,) = await rig.wire().send(p.Connect("a"))
     assert (connack.reason, "internal" in str(connack.properties)) == (0x80, False)
     assert await other.send(PING) == [p.Notice(p.PINGRESP)]
-    rig.context.totals.incidents -= 1
+    rig.context.incidents -= 1
 
 
 async def test_packets_behind_connect_wait_for_the_session_and_outlive_the_socket(rig: Rig) -> None:
@@ -140,7 +141,7 @@ async def test_packets_behind_connect_wait_for_the_session_and_outlive_the_socke
     (session,) = rig.sessions.opened
     assert [one.payload for one in session.published] == [b"1", b"2"]
     assert session.closed == (False, None)
-    assert not list(rig.listener.ports)
+    assert not list(rig.listener)
 
 
 async def test_a_connect_that_trickles_in_has_a_deadline(rig: Rig) -> None:
@@ -152,7 +153,7 @@ async def test_a_connect_that_trickles_in_has_a_deadline(rig: Rig) -> None:
     await rig.pass_ms(500)
     assert wire.has_eof
     await rig.pass_ms(LINGER_TIMEOUT_MS + 500)
-    assert not list(rig.listener.ports)
+    assert not list(rig.listener)
 
 
 async def test_a_session_that_does_not_open_has_a_deadline(rig: Rig) -> None:

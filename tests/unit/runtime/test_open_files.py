@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import resource
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
-from logcluster.api.client_ports import ClientPorts
+from logcluster.api.connections.slots import Slots
 from logcluster.config import NodeConfig, load
 from logcluster.config.dynamic import with_values
 from logcluster.config.live import LiveSettings
 from logcluster.node.settings import shared_connections
-from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.open_files import RESERVED, OpenFiles, open_files, within_open_files
 
 
@@ -138,21 +136,11 @@ def test_the_mqtt_and_sqs_ports_together_admit_only_what_fits(
 ) -> None:
     set_limit(monkeypatch, 1_024, 1_024)
     config = within_open_files(with_values(config, {"listeners.mqtt_port": 1883, "listeners.sqs_port": 9324}))
-    mqtt, sqs = (
-        ClientPorts[int](
-            clock=SystemClock(),
-            network=Mock(),
-            ssl_context=None,
-            connections_max=section.connections_max,
-            rounds=Mock(),
-            log_refusal=lambda: None,
-        )
-        for section in (config.mqtt, config.sqs)
-    )
+    mqtt, sqs = (Slots[int](section.connections_max) for section in (config.mqtt, config.sqs))
     mqtt.shared = sqs.shared = shared_connections(LiveSettings(config))
 
-    assert sum(map(mqtt.admit, range(200))) == 96
-    assert sum(map(sqs.admit, range(200))) == 32
+    assert sum(map(mqtt.add, range(200))) == 96
+    assert sum(map(sqs.add, range(200))) == 32
     mqtt.remove(0)
     mqtt.remove(0)
-    assert sum(map(sqs.admit, range(200, 400))) == 1
+    assert sum(map(sqs.add, range(200, 400))) == 1

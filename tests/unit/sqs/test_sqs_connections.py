@@ -12,6 +12,7 @@ from fuzz.sqs_rig import SIGNED, http_request, sqs_rig
 from logcluster.api.cloud import connection as limits
 from logcluster.api.cloud.listener import api_name
 from logcluster.api.cloud.reader import BODY_BYTES_MAX, HEAD_BYTES_MAX, RequestReader
+from logcluster.api.connections.connection import LINGER_TIMEOUT_MS
 from logcluster.core.cloud.http import Request, Response
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import AuthenticationFailed, Overloaded
@@ -105,7 +106,7 @@ async def test_bad_http_gets_an_error_and_ends_the_connection(data: bytes, statu
         (response,) = await rig.send(wire, data)
         assert (response.status, wire.has_eof, b"<ErrorResponse" in response.body) == (status, True, True)
         assert await rig.send(wire, LIST) == []
-        await rig.pass_ms(limits.LINGER_TIMEOUT_MS + limits.CHECK_INTERVAL_MS)
+        await rig.pass_ms(LINGER_TIMEOUT_MS + limits.CHECK_INTERVAL_MS)
         assert wire.is_closed
 
 
@@ -296,7 +297,7 @@ async def test_hanging_up_cancels_a_receive_but_not_a_send(is_reset: bool) -> No
         assert [statistics[name] for name in ("receives_waiting", "handlers_running", "connections")] == [0, 1, 1]
         rig.broker.gate.set()
         await rig.settle()
-        assert (len(rig.broker.sent), list(rig.listener.ports)) == (1, [])
+        assert (len(rig.broker.sent), list(rig.listener)) == (1, [])
 
 
 async def test_nothing_is_leased_for_a_request_whose_client_has_left() -> None:

@@ -59,6 +59,11 @@ class FrameReader:
         """Of the large frame that is arriving; 0 when there is none."""
         self.filled_bytes = 0
 
+    @property
+    def buffered_bytes(self) -> int:
+        """The size of the incomplete frame, unless it has its own buffer."""
+        return len(self._rest) + len(self._head)
+
     def buffer(self) -> memoryview:
         """Where the next bytes belong; never empty. Not to be kept after `received`."""
         if not self.large_size_bytes:
@@ -90,8 +95,8 @@ class FrameReader:
         return self._cut(data)
 
     def clear(self) -> None:
-        """Forget the large frame."""
-        self._large, self._head, self.large_size_bytes = None, b"", 0
+        """Forget the incomplete frame."""
+        self._large, self._head, self._rest, self.large_size_bytes = None, b"", b"", 0
 
     def _cut(self, data: memoryview) -> list[Frame]:
         frames: list[Frame] = []

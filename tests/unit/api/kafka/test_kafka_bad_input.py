@@ -153,7 +153,7 @@ async def test_a_flood_of_bad_connections_does_not_flood_the_log(caplog: pytest.
             return 1
 
     async with Wire() as wire:
-        wire.listener.ports._endings._clock = StandingClock()  # type: ignore[assignment]
+        wire.listener._endings._clock = StandingClock()  # type: ignore[assignment]
         for _ in range(20):
             bad = await wire.connect()
             bad.send(b"GET / HTTP/1.1")

@@ -162,11 +162,11 @@ async def test_who_takes_no_answers_is_not_served_further() -> None:
         for number in range(count):
             client.send(frame(DIRECT.key, 0, number, answer))
         (end,) = wire.connections
-        await until(lambda: end._is_read_paused)
+        await until(lambda: not end.socket.is_reading)
         begun = len(wire.handlers.begun)
         await asyncio.sleep(0.05)
         assert len(wire.handlers.begun) == begun < count
-        assert end._transport.get_write_buffer_size() < 4 * 1024 * 1024
+        assert end.socket.transport.get_write_buffer_size() < 4 * 1024 * 1024
         assert [await client.answer() for _ in range(count)] == [(number, answer) for number in range(count)]
 
 
@@ -198,7 +198,7 @@ async def test_who_sends_without_end_is_read_no_further_than_is_served(size_byte
         (end,) = wire.connections
         request = frame(WAITING.key, 0, 1, bytes(size_bytes), client_id=b"")
         client.send(request * count)
-        await until(lambda: end._is_read_paused)
+        await until(lambda: not end.socket.is_reading)
         await asyncio.sleep(0.05)
         assert len(wire.handlers.begun) == 1
         assert end._waiting_size_bytes < module.WAITING_SIZE_BYTES_MAX + 2 * size_bytes

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from logcluster.api.kafka.listener import KafkaListener
+from support.kafka.kafka_wire import Wire
+
 from logcluster.api.kafka.requests import Answer, Api, Request, Served
-from logcluster.broker.requests.access import Access
-from logcluster.runtime.clock import SystemClock
 
 API = Api(key=76, name="Stay", version_min=0, version_max=0, flexible_from=1)
 
@@ -20,7 +19,7 @@ async def test_who_stays_with_a_connection_hears_of_its_end() -> None:
         request.presence.on_end += (ended.set,)
         return (b"here",)
 
-    listener = KafkaListener([Served(API, stay)], clock=SystemClock(), cluster_id="shop", broker_id=1, access=Access())
+    listener = Wire([Served(API, stay)]).listener
     port = await listener.start("127.0.0.1", 0)
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -1,8 +1,12 @@
 """What requests of Kafka's clients may take of the node's memory budget."""
 
+import asyncio
+
 import pytest
 from support.kafka.kafka_wire import DIRECT, WAITING, Wire, frame, until
 
+from logcluster.api.kafka.codec.fetch import FETCH
+from logcluster.api.kafka.requests import Served
 from logcluster.model.limits import KIB, MIB
 from logcluster.rpc import request_budget
 from logcluster.rpc.request_budget import RequestBudget
@@ -21,7 +25,7 @@ async def test_a_request_waits_unread_until_an_earlier_one_is_answered(api):
         second.send(frame(api.key, 0, 2, B))
         await until(lambda: budget.waiting_count)
         assert await (await wire.connect()).is_served()
-        assert wire.connections[1]._is_read_paused
+        assert not wire.connections[1].socket.is_reading
         wire.handlers.is_holding = False
         wire.handlers.release(A)
         assert [await first.answer(), await second.answer()] == [(1, A), (2, B)]
@@ -69,7 +73,7 @@ async def test_few_requests_of_an_unauthenticated_connection_wait():
         wire.handlers.is_holding = True
         client = await wire.connect()
         client.send(*(frame(WAITING.key, 0, number, bytes(300 * KIB)) for number in range(30)))
-        await until(lambda: wire.connections and wire.connections[0]._is_read_paused)
+        await until(lambda: wire.connections and not wire.connections[0].socket.is_reading)
         assert wire.connections[0]._waiting_size_bytes < MIB
 
 
@@ -80,3 +84,25 @@ async def test_unread_responses_count_against_an_unauthenticated_connection():
         client = await wire.connect(limit=1_000)
         client.send(*(frame(DIRECT.key, 0, number, bytes(10 * KIB)) for number in range(4_000)))
         await until(lambda: budget.evictions_total)
+
+
+async def test_fetches_take_turns_while_their_responses_have_no_room():
+    reads = []
+
+    async def fetch(request):
+        reads.append(buffers.used_bytes)
+        await asyncio.sleep(0.01)
+        return (bytes(MIB),)
+
+    async with Wire([Served(FETCH, fetch)]) as wire:
+        buffers = wire.listener.buffers
+        buffers.bytes_max = MIB
+        buffers.add("other", MIB)
+        clients = [await wire.connect(limit=2 * MIB) for _ in range(3)]
+        for client in clients:
+            client.send(frame(FETCH.key, 11, 1, b""))
+        await until(lambda: sum(map(len, wire.listener._waiting.values())) == 3)
+        buffers.add("other", -MIB)
+        assert [len((await client.answer())[1]) for client in clients] == [MIB] * 3
+        assert [used_bytes // MIB for used_bytes in reads[3:]] == [1, 1, 1]
+    assert buffers.used_bytes == 0

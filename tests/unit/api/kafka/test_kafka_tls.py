@@ -76,8 +76,8 @@ async def test_a_certificate_that_is_shut_out_ends_connections_and_lets_none_in(
         client, other = await wire.connect(**leaked), await wire.connect(**good)
         assert await client.is_served() and await other.is_served()
         assert {end.caller.principal for end in wire.connections} == {"leaked", "good"}
-        (session,) = [end.session for end in wire.connections if end.caller.principal == "leaked"]
-        certificates.block({certificates.holder_of(session.certificate).fingerprint})
+        (certificate,) = [end.certificate for end in wire.connections if end.caller.principal == "leaked"]
+        certificates.block({certificates.holder_of(certificate).fingerprint})
         assert await client.is_closed()
         assert await (await wire.connect(**leaked)).is_closed()
         assert await other.is_served()

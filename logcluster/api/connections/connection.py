@@ -1,0 +1,311 @@
+"""The lifecycle of a client connection. A protocol adds its parser and its way of refusing.
+
+Input goes straight to the subclass's `buffer_updated`, so nothing here runs for each message. Deadlines are counted in
+checks rather than timed, so that a stalled broker does not blame its clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from enum import Enum, auto
+from typing import Final, cast
+
+from logcluster.api.connections.listener import ClientListener
+from logcluster.api.connections.socket import ClientSocket, peer_of
+from logcluster.broker.authentication.logins import Login
+from logcluster.broker.health.isolation import ISOLATED
+from logcluster.model.errors import LogClusterError, Overloaded
+from logcluster.model.limits import KIB
+from logcluster.rpc.lane.network import LaneProtocol, abort_later
+from logcluster.rpc.request_budget import EVICTED, STALL_CHECK_INTERVAL_MS, STALL_CHECKS_MAX, STALLED
+
+CLOGGED_TIMEOUT_MS: Final = 60_000
+LINGER_TIMEOUT_MS: Final = 2_000
+FLUSH_TIMEOUT_MS: Final = 10_000
+"""For the client to take the output that remains when the connection closes."""
+UNCOUNTED_BYTES_MAX: Final = 2 * KIB
+"""A connection that holds no more is never closed to free its user's buffers."""
+
+
+class Cause(Enum):
+    """Why the broker ends a connection. Clients must take all but `REVOKED` as a reason to connect again."""
+
+    UNAVAILABLE = auto()
+    RATE_EXCEEDED = auto()
+    EVICTED = auto()
+    STALLED = auto()
+    NOT_READING = auto()
+    REVOKED = auto()
+
+
+class ClientConnection(LaneProtocol, ABC):
+    """Created by the listener for each client.
+
+    Attributes:
+        user: whose share of the buffers it uses. With None, it uses the memory of unauthenticated connections.
+        deadline_ms: the time that remains until `on_deadline`, if any.
+        is_lost: the socket is gone.
+    """
+
+    __slots__ = (
+        "_clogged_ms", "_counted_bytes", "_is_counting", "_is_external", "_rights_version", "_sample_ms",
+        "_sampled_bytes", "caller", "certificate", "deadline_ms", "is_lost", "listener", "login", "peer", "socket",
+        "user",
+    )  # fmt: skip
+
+    def __init__(self, listener: ClientListener, *, is_external: bool) -> None:
+        self.listener = listener
+        self.login: Login | None = None
+        self.user: str | None = None
+        self.deadline_ms: int | None = None
+        self.is_lost, self._is_counting, self._is_external = False, True, is_external
+        self._rights_version = listener.rights_version
+        self._clogged_ms = self._counted_bytes = self._sample_ms = self._sampled_bytes = 0
+
+    # What a protocol supplies, besides `buffer_updated`
+
+    @abstractmethod
+    def begin(self, wait_ms: int) -> None:
+        """Start to serve an admitted client after this delay."""
+
+    @abstractmethod
+    def input_bytes(self) -> int:
+        """Return the size of the buffered input that the request budget does not cover."""
+
+    @abstractmethod
+    def refuse(self, cause: Cause, message: str) -> None:
+        """Tell the client if possible, and `close`. It may be called again while the connection ends."""
+
+    @abstractmethod
+    def on_writable(self) -> None:
+        """Continue the output that waited for the socket or for `has_room`."""
+
+    @abstractmethod
+    def on_check(self) -> None:
+        """Do the protocol's periodic work. It may extend `deadline_ms`."""
+
+    @abstractmethod
+    def on_deadline(self) -> None:
+        """End the stage that has used up `deadline_ms`."""
+
+    @abstractmethod
+    def on_lost(self) -> None:
+        """Finish the client's work, and then `release`."""
+
+    @abstractmethod
+    def shut_down(self) -> None:
+        """Start no new work, because the broker stops."""
+
+    @abstractmethod
+    def is_busy(self) -> bool:
+        """Return whether a stopping broker should wait for this connection."""
+
+    @abstractmethod
+    def on_abort(self) -> None:
+        """Drop all work, and write any last output."""
+
+    # The transport
+
+    def make_socket(self, transport: asyncio.Transport) -> ClientSocket:
+        return ClientSocket(transport, self.listener.rules.write_buffer_bytes)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        listener, services, rules = self.listener, self.listener.services, self.listener.rules
+        self.socket = self.make_socket(cast(asyncio.Transport, transport))
+        self.peer, self.certificate = peer_of(transport, rules.name, is_external=self._is_external)
+        caller = services.certificates.caller(self.certificate, listener=rules.name, address=self.peer.address)
+        self.caller = caller._replace(is_external=self._is_external)
+        if not (listener.admit(self) and self._try_begin()):
+            self.abort()
+
+    def _try_begin(self) -> bool:
+        """Refuse before the first byte. Clients take a later refusal for a wrong password, or reset their backoff."""
+        services, rules = self.listener.services, self.listener.rules
+        if not rules.accepts_when_unavailable and (services.is_starting() or services.is_isolated()):
+            self.refuse(Cause.UNAVAILABLE, "the broker is starting" if services.is_starting() else ISOLATED)
+            return False
+        try:
+            if rules.revokes_at_once:
+                self.verify()
+            wait_ms = services.quotas.connected(self.peer.address)
+        except LogClusterError as error:
+            self.refuse(Cause.RATE_EXCEEDED if isinstance(error, Overloaded) else Cause.REVOKED, error.message)
+            return False
+        self.deadline_ms = wait_ms + rules.handshake_timeout_ms
+        self.begin(wait_ms)
+        return True
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self.listener.space
+
+    def pause_writing(self) -> None:
+        self.socket.is_full = True
+        if self.user is not None:
+            # Not all output can wait for `has_room`, and a burst of it must not wait for the next check.
+            if self.listener.buffers.held_by(self.user) > 2 * self.listener.buffers.share_bytes:
+                asyncio.get_running_loop().call_soon(self._evict_for_buffers)
+            self.account()
+
+    def resume_writing(self) -> None:
+        self.socket.set_writable()
+        if self.user is not None:
+            self._sampled_bytes = 0
+            self._count(0)
+        self.on_writable()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_lost = True
+        self.socket.set_writable()
+        self.on_lost()
+
+    # Identity
+
+    async def log_in(self, credentials: tuple[str, str] | None, client_id: str) -> Login:
+        """Authenticate the client and claim its slot. Raises as `ClientLogins.admit` and `claim_slot`."""
+        logins, slots = self.listener.services.logins, self.listener.slots
+        assert logins is not None, "a port with passwords needs logins"
+        # When a fleet reconnects, the oldest connections are the next to be verified.
+        slots.displaceable.pop(self, None)
+        try:
+            login = await logins.admit(credentials, self.peer, self.certificate, client_id)
+        finally:
+            if self in slots.users:
+                slots.displaceable[self] = None
+        self.claim_slot(login.caller.principal)
+        self.login, self.caller = login, login.caller
+        return login
+
+    def claim_slot(self, user: str) -> None:
+        """Count the connection and its memory for a user. Raises `Overloaded` if the user has its share of slots."""
+        listener, setting = self.listener, self.listener.rules.slots_setting
+        if not listener.slots.assign(self, user, has_shares=listener.pools.has_shares()):
+            listener.pools.report(setting, user)
+            raise Overloaded(f"user {user!r} has reached its share of `{setting}`")
+        self.set_user(user)
+
+    def set_user(self, user: str) -> None:
+        """Count the memory for a user from now on."""
+        if user != self.user:
+            self._count(0)
+            self.user = user
+
+    def verify(self) -> None:
+        """Raise a `LogClusterError` if the client may not stay."""
+        services = self.listener.services
+        if self.login is not None and services.logins is not None:
+            services.logins.check(self.login, self.certificate)
+        elif (refusal := services.certificates.refusal_of(self.certificate)) is not None:
+            raise refusal
+
+    def check_rights(self) -> None:
+        self._rights_version = self.listener.rights_version
+        try:
+            self.verify()
+        except LogClusterError as error:
+            self.refuse(Cause.REVOKED, error.message)
+
+    # Memory
+
+    def has_room(self) -> bool:
+        """Return whether deliveries may be written. If not, `on_writable` follows."""
+        buffers = self.listener.buffers
+        if self.socket.is_full:
+            return False
+        if not buffers.used_bytes or self.user is None or buffers.fits(self.user, 1):
+            return True
+        self.listener.wait_for_room(self, self.user)
+        return False
+
+    def account(self) -> None:
+        """Count the memory now. Without a `user`, call this after every read; it may evict the connection."""
+        self._count(self.socket.unsent_bytes() + (self.input_bytes() if self.user is None else 0))
+
+    def _count(self, size_bytes: int) -> None:
+        if self._is_counting and size_bytes != (before := self._counted_bytes):
+            self._counted_bytes = size_bytes
+            if self.user is None:
+                self.listener.budget.unauthenticated.hold(self._evict, size_bytes)
+            else:
+                self.listener.buffers.add(self.user, size_bytes - before)
+
+    def _sample(self, user: str) -> None:
+        """Count a user's buffers, and end the connection if they have stalled. Input counts only once it has."""
+        before, unsent_bytes = self._sampled_bytes, self.socket.unsent_bytes()
+        size_bytes = self._sampled_bytes = unsent_bytes + self.input_bytes()
+        is_stalled = size_bytes > UNCOUNTED_BYTES_MAX and abs(size_bytes - before) * STALL_CHECKS_MAX < before
+        self._count(size_bytes if is_stalled else unsent_bytes)
+        self._clogged_ms = self._clogged_ms + self._sample_ms if self.socket.is_clogged and size_bytes >= before else 0
+        self._sample_ms = 0
+        if is_stalled and not self.listener.buffers.fits(user, 1):
+            self._evict_for_buffers()
+        elif self._clogged_ms >= CLOGGED_TIMEOUT_MS:
+            self.refuse(Cause.NOT_READING, f"the client has not read its responses for {CLOGGED_TIMEOUT_MS // 1000} s")
+
+    def _evict_for_buffers(self) -> None:
+        if self._is_counting and self.user is not None:
+            self.listener.pools.report(limit := self.listener.buffers.limit, self.user)
+            self._evict(f"the stalled connections of user {self.user!r} have reached `{limit}`")
+
+    def _evict(self, message: str = EVICTED) -> None:
+        self.listener.budget.evictions_total += 1
+        self._count(0)
+        self._is_counting = False
+        if self.socket.unsent_bytes():  # a close would keep them
+            abort_later(self.socket.transport, 0)
+        self.refuse(Cause.EVICTED, message)
+
+    def on_stalled(self) -> None:
+        """The callback for `RequestBudget.reserve`."""
+        self.listener.budget.evictions_total += 1
+        self.refuse(Cause.STALLED, STALLED)
+
+    # Deadlines and the end
+
+    def check(self) -> None:
+        """End the connection if it has missed a deadline, or may no longer stay. Called periodically."""
+        listener, interval_ms = self.listener, self.listener.rules.check_interval_ms
+        if listener.services.is_isolated():
+            self.refuse(Cause.UNAVAILABLE, ISOLATED)
+        elif self._rights_version != listener.rights_version or (self.login is not None and self.login.can_expire):
+            self.check_rights()
+        if self.user is not None:
+            self._sample_ms += interval_ms
+            if self._sample_ms >= STALL_CHECK_INTERVAL_MS:
+                self._sample(self.user)
+        self.on_check()
+        if self.deadline_ms is not None:
+            self.deadline_ms -= interval_ms
+            if self.deadline_ms < 0:
+                self.deadline_ms = None
+                if not self.socket.is_shut:
+                    self.on_deadline()
+                elif not self.is_lost:
+                    abort_later(self.socket.transport, 0)
+
+    def close(self, *, lingers: bool = False) -> None:
+        """End the output as `ClientSocket.shut` does, and cut the connection if the client does not follow."""
+        was_shut = self.socket.is_shut
+        self.socket.shut(lingers=lingers)
+        if not was_shut:
+            self.deadline_ms = FLUSH_TIMEOUT_MS if self.socket.unsent_bytes() else LINGER_TIMEOUT_MS
+            self.account()
+
+    def displace(self) -> None:
+        """Give the slot to a new connection."""
+        self._evict("the port is full, and this connection has not logged in")
+        self.abort()
+
+    def abort(self) -> None:
+        """Close and release at once, without waiting for any work."""
+        self.on_abort()
+        self.close()
+        self.release()
+        if self.socket.unsent_bytes():
+            abort_later(self.socket.transport, LINGER_TIMEOUT_MS / 1000)
+
+    def release(self) -> None:
+        """Return the slot and the memory. Idempotent."""
+        self._count(0)
+        self._is_counting = False
+        self.listener.remove(self, self.user)

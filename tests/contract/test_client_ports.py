@@ -1,0 +1,375 @@
+"""What every client port promises. Each intended difference between the ports is stated where it is tested.
+
+The lane and gRPC ports have their own connection code. Their clients follow leaders, so a starting or isolated broker
+keeps them, and their slots have no shares. `test_request_memory.py` and `test_authentication.py` cover their memory
+before the login, unread responses and revocation.
+"""
+
+import asyncio
+import gc
+import inspect
+import weakref
+
+import pytest
+from echo_carriers import Carrier, EchoRequest, echo_pb2_grpc
+from grpc import StatusCode
+from grpc.aio import AioRpcError
+from support.sim.port_clients import CLIENTS, DENIED, PASSWORD, RETRY, SERVED
+
+from logcluster.broker.authentication.authenticator import Authenticator
+from logcluster.broker.authentication.signatures import AccessKeySignatures
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.records import RemoveUserRecord, UserRecord
+from logcluster.core.rights import scram
+from logcluster.model.errors import BrokerNotAvailable, Overloaded
+from logcluster.model.ids import Endpoint
+from logcluster.model.limits import MIB
+from logcluster.model.rights import User
+from logcluster.node.kafka import Kafka
+from logcluster.rpc.grpc_carrier import build_grpc_server
+from logcluster.rpc.lane.network import LaneOptions
+from logcluster.sim.world import World, WorldOptions
+
+PORTS = ("kafka", "amqp", "mqtt", "sqs")
+WITH_LOGIN = ("kafka", "amqp", "mqtt")
+SLOTS = 10
+KAFKA_IDLE_S = 20
+VERIFIER = scram.verifier_of(PASSWORD, scram.SHA_256, salt=bytes(16), iterations=4_096)
+
+
+class Broker:
+    """A simulated broker with the users ann and bob."""
+
+    def __init__(self, port, secret_file, brokers):
+        settings = {f"{section}.connections_max": SLOTS for section in ("listeners", "mqtt", "sqs")}
+        settings["security.secret_file"] = str(secret_file)
+        serves = {f"serves_{port}": True} if port in PORTS else {}
+        self.port, self.world = port, World(1, WorldOptions(brokers=brokers, settings=settings, **serves))
+        self.node, self.access_keys = self.world.nodes[0], {"ann": ("key", "secret")}
+
+    async def start(self):
+        await self.world.start()
+        self.context = self.node.node.context
+        await self.until(lambda: self.context.image().feature_level == FEATURE_LEVEL_MAX)
+        for component in self.context.components:
+            if isinstance(component, Kafka):  # ten idle minutes take too long, even in virtual time
+                assert component.listener.rules.handshake_timeout_ms == 600_000
+                component.listener.rules = component.listener.rules._replace(handshake_timeout_ms=KAFKA_IDLE_S * 1_000)
+        self.buffers, seals = self.context.pools["connection_buffers"], self.context.authentication.seals
+        for name in ("ann", "bob"):
+            key = seals.new_key(name, name.upper(), 0)
+            self.access_keys[name] = key.key_id, seals.secret_of(name, key)
+            self.apply(UserRecord(user=User(name=name, verifiers=(VERIFIER,), is_super=True, access_keys=(key,))))
+
+    def apply(self, record):
+        loader, image = self.context.loader, self.context.image()
+        loader._replay._shared = None  # the controller's image lacks these records
+        self.node.process.call(loader._publish, *image.apply([record], offset=image.offset, term=image.term))
+
+    async def until(self, condition, timeout_s=10):
+        await self.world.wait(condition, timeout_ms=timeout_s * 1_000, what="the condition holds", poll_ms=100)
+
+    async def connect(self):
+        endpoint = getattr(self.node, f"{self.port}_endpoint")
+        return await self.world.network.connect("127.0.0.1", lambda: CLIENTS[self.port](self), endpoint)
+
+    async def attempt(self, *login):
+        return await (await self.connect()).log_in(*login)
+
+    async def session(self, user):
+        client = await self.connect()
+        assert await client.log_in(user) == SERVED
+        return client
+
+    def isolate(self):
+        for other in ("node-1", "node-2"):
+            self.world.cut("node-0", other)
+            self.world.cut(other, "node-0")
+
+
+def clause(ports=PORTS, *, brokers=1, starts=True):
+    """Run a coroutine in virtual time for each port. Its first argument is the broker."""
+
+    def decorate(script):
+        def test(port, tmp_path, **fixtures):
+            (secret_file := tmp_path / "secret").write_text("0123456789abcdef" * 3)
+            secret_file.chmod(0o600)
+            broker = Broker(port, secret_file, brokers)
+
+            async def main():
+                if starts:
+                    await broker.start()
+                await script(broker, **fixtures)
+                for transport in list(broker.world.network._transports):
+                    if transport.source == "127.0.0.1":
+                        transport.abort()
+                await asyncio.sleep(0.1)
+
+            broker.world.run(main)
+
+        names = ["port", "tmp_path", *list(inspect.signature(script).parameters)[1:]]
+        test.__signature__ = inspect.Signature([inspect.Parameter(n, inspect.Parameter.KEYWORD_ONLY) for n in names])
+        return pytest.mark.parametrize("port", ports)(test)
+
+    return decorate
+
+
+def raising(error):
+    def fail(*_arguments, **_options):
+        raise error("try again later")
+
+    return fail
+
+
+def unsent_bytes(client):
+    return client.transport.other.get_write_buffer_size()
+
+
+# Slots
+
+
+@clause()
+async def test_one_user_gets_most_slots_and_a_full_port_refuses_only_new_clients(broker):
+    fleet = [await broker.session("ann") for _ in range(SLOTS - 1)]
+    assert await broker.attempt("ann") == RETRY
+    assert broker.context.pools.refusals.total() > 0
+    fleet.append(await broker.session("bob"))
+    assert await broker.attempt("bob") == RETRY
+    assert {await client.ping() for client in fleet} == {SERVED}
+    for client in fleet[:2]:
+        client.transport.close()
+    await asyncio.sleep(1)
+    await broker.session("ann")
+
+
+@clause()
+async def test_unauthenticated_sockets_give_way_to_users(broker):
+    ann = await broker.session("ann")
+    silent = [await broker.connect() for _ in range(2 * SLOTS)]
+    await broker.session("bob")
+    assert [client.is_closed for client in silent] == [True] * (SLOTS + 2) + [False] * (SLOTS - 2)
+    assert await ann.ping() == SERVED
+
+
+@clause(("amqp", "mqtt"))  # a fleet's passwords wait in line on these ports
+async def test_a_client_keeps_its_slot_while_its_password_is_verified(broker):
+    await broker.session("bob")
+    broker.node.disk_latency_ms = (200, 200)
+    login = asyncio.create_task(broker.attempt("ann"))
+    await asyncio.sleep(0.05)
+    for _ in range(SLOTS):
+        await broker.connect()
+    assert await login == SERVED
+
+
+# Deadlines and memory
+
+
+@clause((*PORTS, "lane"))
+async def test_a_silent_client_is_closed(broker):
+    timeout_s = {"kafka": KAFKA_IDLE_S, "lane": 5}.get(broker.port, 10)  # Kafka needs no handshake
+    client = await broker.connect()
+    await asyncio.sleep(timeout_s - 2)
+    assert not client.is_closed
+    await broker.until(lambda: client.is_closed)
+
+
+@clause()
+async def test_memory_before_the_login_is_bounded(broker):
+    pool = broker.context.request_budget.unauthenticated
+    pool._size_bytes_max = 35_000
+    clients = [await broker.connect() for _ in range(6)]
+    for client in clients:
+        client.send(client.partial_login)
+    await asyncio.sleep(0.5)
+    assert sum(client.is_closed for client in clients) == 3
+    await broker.session("ann")
+
+
+@clause()
+async def test_a_client_that_never_reads_is_not_read_and_then_closed(broker):
+    client, other = await broker.session("ann"), await broker.session("ann")
+    client.transport.pause_reading()
+    client.send(client.flood * 40)
+    await asyncio.sleep(5)
+    assert client.transport.get_write_buffer_size() > 0
+    assert 0 < unsent_bytes(client) <= broker.buffers.held_by("ann") < 3 * MIB
+    assert await other.ping() == SERVED
+    await broker.until(lambda: client.is_closed, {"kafka": KAFKA_IDLE_S + 15, "sqs": 10}.get(broker.port, 75))
+
+
+@pytest.mark.parametrize("stalled", ["flood", "partial_request"])
+@clause()
+async def test_the_stalled_connections_of_a_user_share_one_bound(broker, stalled):
+    async def stall(user):
+        client = await broker.session(user)
+        client.transport.pause_reading()
+        client.send(getattr(client, stalled))
+        return client
+
+    bob, idle = await stall("bob"), await broker.session("ann")
+    await broker.until(lambda: broker.buffers.used_bytes)
+    broker.buffers.bytes_max = 5 * broker.buffers.used_bytes
+    clients = [await stall("ann") for _ in range(4)]
+    await asyncio.sleep(5)
+    assert sum(client.transport.other.is_closing() for client in clients) >= 2
+    assert 0 < broker.buffers.held_by("ann") <= broker.buffers.share_bytes
+    assert broker.context.pools.refusals[broker.buffers.limit] >= 2
+    assert (bob.transport.other.is_closing(), await idle.ping()) == (False, SERVED)
+
+
+@clause()
+async def test_a_user_far_above_its_share_cannot_fill_another_socket(broker):
+    client = await broker.session("ann")
+    broker.buffers.add("ann", broker.buffers.bytes_max + 1)
+    client.transport.pause_reading()
+    client.send(client.flood * 8)
+    await broker.until(lambda: client.is_closed, 1)
+
+
+@clause(("amqp", "mqtt"))  # `test_kafka_request_memory.py` has Kafka's fetches; SQS responses do not wait
+async def test_deliveries_wait_while_their_user_has_no_room(broker):
+    ann, bob = await broker.session("ann"), await broker.session("bob")
+    publish_to_ann, publish_to_bob = await ann.subscribe("a"), await bob.subscribe("b")
+    broker.buffers.add("ann", broker.buffers.share_bytes)
+    bob.send(publish_to_ann + publish_to_bob)
+    await asyncio.sleep(5)
+    assert (b"payload" in ann.received, b"payload" in bob.received) == (False, True)
+    broker.buffers.add("ann", -1)
+    await broker.until(lambda: b"payload" in ann.received, 1)
+
+
+@clause(("amqp",))
+async def test_a_slow_reader_stays_although_its_user_has_no_room(broker):
+    client = await broker.session("ann")
+    broker.buffers.add("ann", broker.buffers.share_bytes)
+    link = broker.world.network.link("node-0", "127.0.0.1")
+    link.delay_ms_min = link.delay_ms_max = 500
+    client.send(client.flood * 4)
+    await broker.until(lambda: len(client.received) > 800_000)
+
+
+# Refusals
+
+
+@clause()
+async def test_a_wrong_password_and_a_revoked_user_are_denied(broker):
+    assert await broker.attempt("ann", "wrong") == DENIED
+    ann, bob = await broker.session("ann"), await broker.session("bob")
+    broker.apply(RemoveUserRecord(name="ann"))
+    await asyncio.sleep(6)
+    assert ann.is_closed == (broker.port != "sqs")  # SQS authenticates each request
+    assert await ann.ping() != SERVED
+    assert (await broker.attempt("ann"), await bob.ping()) == (DENIED, SERVED)
+
+
+@clause(brokers=3, starts=False)
+async def test_a_starting_broker_asks_for_a_retry(broker):
+    broker.node.start()
+    await asyncio.sleep(2)
+    client = await broker.connect()
+    await asyncio.sleep(0.1)
+    assert client.is_closed == (broker.port != "sqs")  # SQS responds with 503
+    assert await client.log_in("ann") == RETRY
+
+
+@clause(brokers=3)
+async def test_an_isolated_broker_sends_its_clients_away(broker):
+    client = await broker.session("ann")
+    broker.isolate()
+    await asyncio.sleep(9)
+    assert (await client.ping(), await broker.attempt("ann")) == (RETRY, RETRY)
+
+
+@pytest.mark.parametrize("error", [BrokerNotAvailable, Overloaded])
+@clause()
+async def test_credentials_that_cannot_be_verified_now_are_not_denied(broker, monkeypatch, error):
+    """These are also the errors for a token whose issuer is unreachable."""
+    monkeypatch.setattr(Authenticator, "verify_password", raising(error))
+    monkeypatch.setattr(AccessKeySignatures, "identify", raising(error))
+    assert await broker.attempt("ann") == RETRY
+
+
+@clause()
+async def test_the_connection_rate_asks_for_a_retry(broker):
+    broker.context.quotas.connected = raising(Overloaded)
+    assert await broker.attempt("ann") == RETRY
+
+
+@pytest.mark.parametrize("event", ["isolation", "shutdown"])
+@clause(WITH_LOGIN, brokers=3)
+async def test_an_interrupted_login_is_not_denied(broker, monkeypatch, event):
+    monkeypatch.setattr(Authenticator, "verify_password", lambda *_, **__: asyncio.Event().wait())
+    login = asyncio.create_task(broker.attempt("ann"))
+    await asyncio.sleep(0.1)
+    if event == "isolation":
+        broker.isolate()
+    else:
+        await broker.node.stop()
+    assert await asyncio.wait_for(login, 9) == RETRY
+
+
+@clause(("amqp", "mqtt"))  # Kafka clients have their own timeout
+async def test_a_login_that_takes_too_long_is_not_denied(broker, monkeypatch):
+    monkeypatch.setattr(Authenticator, "verify_password", lambda *_, **__: asyncio.Event().wait())
+    assert await broker.attempt("ann") == RETRY
+
+
+# The end
+
+
+@clause()
+async def test_a_shutdown_closes_every_connection_and_asks_for_a_retry(broker):
+    client, silent = await broker.session("ann"), await broker.connect()
+    (listener,) = [listener for component in broker.context.components for listener in component.listeners()]
+    await broker.node.process.spawn(listener.stop(1_000), name="stop")
+    await broker.until(lambda: client.is_closed and silent.is_closed, 1)
+    assert bool(client.received) == (broker.port in {"amqp", "mqtt"})  # the others cannot speak first
+    assert await client.ping() == RETRY
+    with pytest.raises(ConnectionRefusedError):
+        await broker.connect()
+
+
+@clause((*PORTS, "lane"))
+async def test_nothing_is_left_of_a_closed_connection(broker):
+    clients = [await broker.connect()]
+    clients[0].send(clients[0].partial_login)
+    if broker.port in PORTS:
+        clients += [await broker.session("ann"), await broker.connect()]
+        clients[1].transport.pause_reading()
+        clients[1].send(clients[1].flood)
+        await clients[2].log_in("ann", "wrong")
+    await asyncio.sleep(3)
+    connections = [weakref.ref(client.transport.other._protocol) for client in clients]
+    while clients:
+        clients.pop().transport.abort()
+    await asyncio.sleep(15)
+    gc.collect(0)  # the collector is off in a simulation, so all its objects are young
+    assert not any(connection() for connection in connections)
+    assert (broker.buffers.used_bytes, broker.context.request_budget.unauthenticated.size_bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("port", ["lane", "grpc"])
+async def test_a_full_or_stopped_rpc_port_asks_for_a_retry(port):
+    async def is_retriable(stub):
+        with pytest.raises(AioRpcError) as raised:
+            await stub.Unary(EchoRequest(), timeout=30)
+        return raised.value.code() in {StatusCode.UNAVAILABLE, StatusCode.RESOURCE_EXHAUSTED}
+
+    carrier = Carrier(port)
+    try:
+        if port == "lane":
+            carrier.options = LaneOptions(connections_max=1)
+            endpoint = await carrier.serve()
+        else:
+            carrier.servers.append(server := build_grpc_server(clock=carrier.clock, connections_max=1))
+            echo_pb2_grpc.add_EchoServiceServicer_to_server(carrier.servicer, server)
+            endpoint = Endpoint("127.0.0.1", await server.start("127.0.0.1", 0))
+        first = carrier.stub(endpoint)
+        await first.Unary(EchoRequest(), timeout=30)
+        assert await is_retriable(carrier.stub(endpoint))
+        await first.Unary(EchoRequest(), timeout=30)
+        await carrier.servers[0].stop(1_000)
+        assert await is_retriable(first)
+    finally:
+        await carrier.close()
