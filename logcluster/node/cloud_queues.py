@@ -38,6 +38,7 @@ class CloudQueues(Component):
                 leases=leases,
                 metadata=context.loader,
                 storage=context.storage_quotas,
+                access=context.access,
                 clock=context.clock,
                 scope=self._scope,
             )

@@ -12,6 +12,7 @@ from logcluster.broker.relay.consuming.durable import DurableConsuming
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.dead_letters import DROP_CAUSES
 from logcluster.broker.relay.relay import BrokerRelay, RelayEnvironment
+from logcluster.broker.requests.route_rights import RouteRights
 from logcluster.core.amqp.dead_letters import dead_letter
 from logcluster.metrics.exposition import Sink
 from logcluster.node.catalog import CatalogComponent
@@ -53,6 +54,7 @@ class RelayComponent(Component):
                 scope=TaskScope("consuming", on_fault=context.on_fault),
             )
         )
+        self._rights = RouteRights(context.access, catalog.view)
         environment = RelayEnvironment(
             catalog=catalog,
             broker_id=context.node_id,
@@ -62,6 +64,7 @@ class RelayComponent(Component):
             metadata=context.loader,
             producer_ids=context.producer_ids,
             make_letter=dead_letter,
+            check_dead_letters=self._rights.check_dead_letters,
             clock=context.clock,
             entropy=context.entropy,
             turns=context.turns,
@@ -89,6 +92,7 @@ class RelayComponent(Component):
             sink.put("logcluster_relay_dropped_dead_letters_total", relay.dead_letters.dropped_counts[cause], cause)
 
     async def start(self) -> None:
+        self._context.loader.subscribe(self._rights)
         self._context.loader.subscribe(self.relay.publisher)
         self.consuming.start()
 

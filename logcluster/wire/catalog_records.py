@@ -5,7 +5,15 @@ from __future__ import annotations
 from google.protobuf.message import DecodeError
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
-from logcluster.core.catalog.records import CATALOG_KEY, Entry, Position, Record, TopicRemoval, VirtualHost
+from logcluster.core.catalog.records import (
+    CATALOG_KEY,
+    Entry,
+    Position,
+    Record,
+    TopicRemoval,
+    VirtualHost,
+    with_author,
+)
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.model.errors import CorruptMessage, InvalidRequest
 from logcluster.model.ids import TopicId
@@ -42,6 +50,8 @@ def encode_entry(entry: Entry) -> bytes:
         case TopicRemoval():
             removal = pb.CatalogTopicRemoval(topic=entry.topic, topic_id=entry.topic_id or b"")
             message = pb.CatalogEntry(topic_removal=removal)
+    if isinstance(entry, Exchange | NamedQueue | Binding):
+        message.author = entry.author
     return message.SerializeToString(deterministic=True)
 
 
@@ -57,13 +67,13 @@ def decode_entry(value: bytes) -> Entry | None:
             case "virtual_host":
                 return VirtualHost(message.virtual_host)
             case "exchange":
-                return routing_entries.exchange_from_proto(message.exchange)
+                return with_author(routing_entries.exchange_from_proto(message.exchange), message.author)
             case "queue":
-                return routing_entries.queue_from_proto(message.queue)
+                return with_author(routing_entries.queue_from_proto(message.queue), message.author)
             case "cloud_queue":
-                return cloud_queues.entry_from_proto(message.cloud_queue)
+                return with_author(cloud_queues.entry_from_proto(message.cloud_queue), message.author)
             case "binding":
-                return routing_entries.binding_from_proto(message.binding)
+                return with_author(routing_entries.binding_from_proto(message.binding), message.author)
             case "topic_removal":
                 removal = message.topic_removal
                 return TopicRemoval(removal.topic, TopicId(removal.topic_id) if removal.topic_id else None)

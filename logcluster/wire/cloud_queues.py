@@ -17,6 +17,7 @@ from logcluster.core.catalog.cloud_entries import (
     UpdateMove,
 )
 from logcluster.core.catalog.cloud_rules import with_attributes
+from logcluster.core.catalog.records import with_author
 from logcluster.model.cloud.queues import CloudAttributes, MoveTask, Redrive, RedrivePermission
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId
@@ -70,7 +71,7 @@ def definition_from_proto(message: CloudQueueDefinition) -> CloudEntry:
 
 
 def _move_to_proto(move: StoredMove) -> pb.CatalogMoveTask:
-    return pb.CatalogMoveTask(destination_ids=move.destination_ids, **asdict(move.task))
+    return pb.CatalogMoveTask(destination_ids=move.destination_ids, author=move.author, **asdict(move.task))
 
 
 def _move_from_proto(message: pb.CatalogMoveTask) -> StoredMove:
@@ -85,7 +86,7 @@ def _move_from_proto(message: pb.CatalogMoveTask) -> StoredMove:
         started_ms=message.started_ms,
         failure_reason=message.failure_reason,
     )
-    return StoredMove(task, tuple(message.destination_ids))
+    return StoredMove(task, tuple(message.destination_ids), message.author)
 
 
 def entry_to_proto(entry: CloudEntry) -> pb.CatalogCloudQueue:
@@ -106,6 +107,7 @@ def change_to_proto(name: str, queue_id: int, change: CloudChange) -> pb.CloudQu
             message.create.definition.CopyFrom(definition_to_proto(change.entry))
             message.create.given.extend(change.given)
             message.create.is_restored = change.is_restored
+            message.create.author = change.entry.author
         case Alter():
             attributes = with_attributes(CloudAttributes(), change.attributes)
             message.alter.attributes.CopyFrom(_attributes_to_proto(attributes))
@@ -113,6 +115,7 @@ def change_to_proto(name: str, queue_id: int, change: CloudChange) -> pb.CloudQu
             message.alter.set_tags.update({key: value for key, value in change.tags.items() if value is not None})
             message.alter.removed_tags.extend(key for key, value in change.tags.items() if value is None)
             message.alter.time_ms = change.time_ms
+            message.alter.author = change.author
         case Delete():
             message.delete = True
         case StartMove():
@@ -128,11 +131,14 @@ def change_from_proto(message: pb.CloudQueueChange) -> CloudChange:
         match message.WhichOneof("change"):
             case "create":
                 create = message.create
-                return Create(definition_from_proto(create.definition), tuple(create.given), create.is_restored)
+                entry = with_author(definition_from_proto(create.definition), create.author)
+                return Create(entry, tuple(create.given), create.is_restored)
             case "alter":
                 alter, attributes = message.alter, _attributes_from_proto(message.alter.attributes)
                 tags = {**alter.set_tags, **dict.fromkeys(alter.removed_tags)}
-                return Alter({name: getattr(attributes, name) for name in alter.given}, tags, alter.time_ms)
+                return Alter(
+                    {name: getattr(attributes, name) for name in alter.given}, tags, alter.time_ms, alter.author
+                )
             case "delete":
                 return Delete()
             case "start_move":

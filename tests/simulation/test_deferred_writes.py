@@ -12,8 +12,11 @@ from logcluster.broker.requests.access import Operation
 from logcluster.client.records import RecordsLost
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.records import GroupConfigRecord
-from logcluster.model.errors import LimitExceeded
+from logcluster.model.cloud.queues import Redrive
+from logcluster.model.errors import LimitExceeded, TopicAuthorizationFailed
 from logcluster.model.rights import Acl, AclOperation, ResourceType
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.node.routing import Routing
 
 
 async def send(client, topic, *values, **options):
@@ -150,3 +153,105 @@ async def test_each_user_has_a_share_of_the_schedules_and_prepared_transactions(
     await create(teams.ann, "b", 0)
     await teams.ann.resume(token).commit()
     await prepare(teams.ann)
+
+
+@with_teams()
+async def test_a_redrive_policy_waits_for_its_author_or_for_an_administrator(teams):
+    policy = {"redrive": Redrive("dead", 1)}
+    await teams.create("dead")
+    await teams.ask("create", "q", policy, {}, caller=ANN)
+    await teams.alter("q", retention_s=600)
+    for topic, operation in (("sqs.dead", AclOperation.WRITE), ("sqs.q", AclOperation.READ)):
+        async with teams.denied(topic, operation):
+            await teams.send("q", [1])
+            await teams.receive("q", hidden_s=0)
+            await teams.world.sleep_ms(2_000)
+            assert await teams.drain("dead") == []
+            await teams.alter("q", **policy)
+            await teams.world.sleep_ms(2_000)
+            assert await teams.drain("dead") == [1]
+        await teams.ask("alter", "q", policy, caller=ANN)
+
+
+@with_teams()
+async def test_a_move_task_fails_when_its_user_is_denied_and_leaves_the_rest(teams):
+    await teams.create("dead")
+    await teams.create("q", redrive=Redrive("dead", 1))
+    for topic, operation in (("sqs.q", AclOperation.WRITE), ("sqs.dead", AclOperation.READ)):
+        await teams.send("dead", range(5))
+        await teams.ask("start_move", "dead", "q", 1, caller=ANN)
+        await teams.world.sleep_ms(500)
+        async with teams.denied(topic, operation):
+            task = await teams.ended_move("dead")
+        assert (task.status, topic in task.failure_reason) == ("FAILED", True)
+        assert (await teams.drain("q"), sorted(await teams.drain("dead"))) == ([0], [1, 2, 3, 4])
+
+
+async def expiring_queue(client, exchange, **more):
+    arguments = {"x-message-ttl": 100, "x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "dead"}
+    return await client.admin.routing.declare_queue(NamedQueue(name="q", arguments=arguments | more))
+
+
+@with_teams()
+async def test_a_dead_letter_exchange_waits_until_a_permitted_user_declares_the_queue(teams):
+    await teams.declare("dead")
+    queue = await expiring_queue(teams.ann, "")
+    _, inbox = await teams.consume(0, queue, credit=0)
+    await teams.root.admin.delete_user("ann")
+    await teams.store(0, queue, [b"1"])
+    assert await teams.values("amqp.dead", after_ms=3_000) == []
+    assert "has been deleted" in str(await teams.root.admin.queues.describe(queue.topic))
+    await expiring_queue(teams.bob, "")
+    assert (await teams.values("amqp.dead", after_ms=6_000), inbox.errors) == ([b"1"], [])
+
+
+@with_teams()
+async def test_dead_letters_do_not_pass_their_authors_denied_binding(teams):
+    await teams.declare("dead")
+    await teams.ann.admin.routing.bind(Binding(source="amq.fanout", destination="dead"))
+    queue = await expiring_queue(teams.ann, "amq.fanout")
+    async with teams.denied("amqp.dead"):
+        await teams.store(0, queue, [b"1"])
+        assert await teams.values("amqp.dead", after_ms=3_000) == []
+    assert await teams.values("amqp.dead", after_ms=6_000) == [b"1"]
+
+
+@with_teams()
+async def test_a_full_queue_passes_nothing_on_for_a_denied_author(teams):
+    await teams.declare("dead")
+    full = await expiring_queue(teams.ann, "", **{"x-max-length": 0, "x-overflow": "reject-publish-dlx"})
+    source = await teams.declare("source", message_ttl=100, dead_letter_exchange="", dead_letter_routing_key="q")
+    async with teams.denied("amqp.dead"):
+        await teams.store(0, source, [b"confirmed"])
+        assert await teams.outcomes(teams.publish(0, full, [b"refused"])) != [None]
+        assert await teams.values("amqp.dead", after_ms=3_000) == []
+    assert await teams.values("amqp.dead", after_ms=6_000) == [b"confirmed"]
+
+
+@with_teams()
+async def test_a_denied_binding_or_alternate_exchange_stops_serving_only_its_author(teams):
+    async def route(caller):
+        session = await teams.on(0, teams.nodes[0].node.components.require(Routing).requests.session(caller, "/"))
+        return [queue.name for queue in session.route("first", ["key"], dict)]
+
+    async def declare(client):
+        await client.admin.routing.declare_exchange(
+            Exchange(name="first", arguments={"alternate-exchange": "amq.fanout"})
+        )
+        await client.admin.routing.bind(Binding(source="amq.fanout", destination="q"))
+
+    await teams.declare("q")
+    await declare(teams.ann)
+    for source, destination in (("amqp.first", "amqp.amq.fanout"), ("amqp.amq.fanout", "amqp.q")):
+        assert await route(ANN) == ["q"]
+        async with teams.denied(destination):
+            assert await route(BOB) == ["q"]
+            with pytest.raises(TopicAuthorizationFailed, match=destination):
+                await route(ANN)
+        async with teams.denied(source, AclOperation.READ):
+            assert await route(BOB) == []
+    async with teams.denied("amqp.first", AclOperation.READ):
+        await declare(teams.bob)
+        assert await route(BOB) == ["q"]
+    await teams.root.admin.delete_user("ann")
+    assert await route(BOB) == ["q"]

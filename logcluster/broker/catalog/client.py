@@ -25,7 +25,7 @@ from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, Re
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, Exchange, NamedQueue, Owner
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
-from logcluster.wire.catalog_records import position_from_proto
+from logcluster.wire.catalog_records import encode_entry, position_from_proto
 from logcluster.wire.gen.logcluster.internal.v1 import catalog_pb2 as pb, catalog_pb2_grpc
 
 TIMEOUT_MS: Final = 30_000
@@ -127,7 +127,7 @@ class CatalogClient:
         elif isinstance(stored := self._settled(exchange), Exchange):
             check_same_exchange(exchange, stored)
         else:
-            await self._change(Change(declare_exchange=entries.exchange_to_proto(exchange)))
+            await self._change(Change(declare_exchange=entries.exchange_to_proto(exchange), author=exchange.author))
 
     async def delete_exchange(self, virtual_host: str, name: str, *, if_unused: bool = False) -> None:
         validation.check_exchange_name(virtual_host, name)
@@ -152,7 +152,7 @@ class CatalogClient:
             return current
         if owner is not None and queue.owner is None:  # a connection's durable queue
             check_not_standby(self._metadata.image, queue.topic)
-        request = Change(declare_queue=entries.queue_to_proto(queue))
+        request = Change(declare_queue=entries.queue_to_proto(queue), author=queue.author)
         stored = entries.queue_from_proto((await self._change(request, owner)).queue)
         deadline_ms = self._clock.monotonic_ms() + TIMEOUT_MS
         while stored.topic_id in self._metadata.image.deleted_topic_ids:  # the coordinator's metadata is behind
@@ -185,12 +185,15 @@ class CatalogClient:
             if destination is not None:
                 check_access(destination, owner)
         else:
-            await self._change(Change(bind=entries.binding_to_proto(binding)), owner)
+            await self._change(Change(bind=entries.binding_to_proto(binding), author=binding.author), owner)
 
     async def unbind(self, binding: Binding, owner: Owner | None) -> None:
         validation.check_binding(binding)
         await self.ready()
         await self._change(Change(unbind=entries.binding_to_proto(binding)), owner, is_destructive=True)
+
+    async def take_over(self, entry: Exchange | NamedQueue | Binding, author: str) -> None:
+        await self._change(Change(take_over=encode_entry(entry), author=author))
 
     async def release(self, owner: Owner) -> None:
         if owner in self._declaring:

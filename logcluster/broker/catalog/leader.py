@@ -14,7 +14,7 @@ from logcluster.broker.catalog.topics import QueueTopics
 from logcluster.broker.catalog.writer import Writer
 from logcluster.broker.coordinators.journaled import Committer
 from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, Delete
-from logcluster.core.catalog.records import StoredCatalog, TopicRemoval, is_pending
+from logcluster.core.catalog.records import StoredCatalog, TopicRemoval, is_pending, with_author
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.catalog.state import CatalogState
 from logcluster.core.metadata.image import MetadataDelta
@@ -91,7 +91,7 @@ class CatalogLeader:
         cloud_queue: CloudEntry | None = None
         match request.WhichOneof("change"):
             case "declare_queue":
-                wanted = entries.queue_from_proto(request.declare_queue)
+                wanted = with_author(entries.queue_from_proto(request.declare_queue), request.author)
                 queue = await self._declare_queue(wanted, partial(CatalogRules.declare_queue, queue=wanted))
             case "cloud_queue":
                 cloud_queue = await self._change_cloud_queue(request.cloud_queue)
@@ -100,6 +100,9 @@ class CatalogLeader:
                 await self._delete_queue(entries.queue_from_proto(request.delete_queue), owner, epoch)
             case "delete_virtual_host":
                 await self._delete_virtual_host(request.delete_virtual_host)
+            case "take_over":
+                entry = decode_entry(request.take_over)
+                await self._writer.submit(lambda rules: rules.take_over(entry, request.author))
             case "release":
                 release = partial(CatalogRules.release, owner=entries.owner_from_proto(request.release))
                 while not await self._writer.submit(release):
@@ -198,12 +201,16 @@ def _simple_decision(request: pb.ChangeCatalogRequest, owner: Owner | None) -> C
         case "create_virtual_host":
             return lambda rules: rules.create_virtual_host(request.create_virtual_host)
         case "declare_exchange":
-            return lambda rules: rules.declare_exchange(entries.exchange_from_proto(request.declare_exchange))
+            return lambda rules: rules.declare_exchange(
+                with_author(entries.exchange_from_proto(request.declare_exchange), request.author)
+            )
         case "delete_exchange":
             named = request.delete_exchange
             return lambda rules: rules.delete_exchange(named.virtual_host, named.name, if_unused=named.if_unused)
         case "bind":
-            return lambda rules: rules.bind(entries.binding_from_proto(request.bind), owner)
+            return lambda rules: rules.bind(
+                with_author(entries.binding_from_proto(request.bind), request.author), owner
+            )
         case "unbind":
             return lambda rules: rules.unbind(entries.binding_from_proto(request.unbind), owner)
     raise InvalidRequest("the request contains no change that this broker knows")

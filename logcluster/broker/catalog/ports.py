@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from logcluster.core.catalog.cloud_entries import CloudChange, CloudEntry
+from logcluster.core.catalog.records import Entry
+from logcluster.core.catalog.view import LinkGuard
 from logcluster.model.cloud.queues import CloudQueue
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner, Table
@@ -40,8 +42,13 @@ class CatalogView(Protocol):
     def definitions(self, virtual_host: str | None = None) -> Definitions:
         """Return all entries, including light queues, of one virtual host or of all."""
 
+    def entry(self, key: bytes) -> Entry | None: ...
+
+    def set_guard(self, guard: LinkGuard) -> None:
+        """Route by this guard. Call it again whenever the guard's decisions may have changed."""
+
     def route(
-        self, exchange: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table]
+        self, exchange: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table], publisher: str = ""
     ) -> Sequence[NamedQueue]:
         """Return each queue that a message reaches, once. `headers` is called only for a headers exchange."""
 
@@ -117,6 +124,9 @@ class Catalog(Protocol):
     async def bind(self, binding: Binding, owner: Owner | None) -> None: ...
 
     async def unbind(self, binding: Binding, owner: Owner | None) -> None: ...
+
+    async def take_over(self, entry: Exchange | NamedQueue | Binding, author: str) -> None:
+        """Change the author of a stored entry."""
 
     async def release(self, owner: Owner) -> None:
         """Delete a closed connection's exclusive queues. After an error, the catalog retries in the background."""

@@ -69,7 +69,11 @@ class CatalogReplica:
             self._values[key] = value
             self._unsettled[key] = position
         removed = self.view.remove(key)
-        is_altered = isinstance(removed, CloudEntry) and isinstance(entry, CloudEntry) and removed.id == entry.id
+        is_altered = (
+            isinstance(removed, NamedQueue)
+            and isinstance(entry, NamedQueue)
+            and (removed.id, removed.topic_id) == (entry.id, entry.topic_id)
+        )
         if isinstance(removed, NamedQueue) and not is_altered:
             for watcher in self.watchers:
                 watcher.queue_removed(removed)

@@ -15,6 +15,7 @@ from typing import Final
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, Leases
 from logcluster.broker.metadata.loader import MetadataLoader
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.catalog.cloud_entries import CloudEntry, StoredMove, UpdateMove
 from logcluster.core.cloud.moves import Letter, Shipment, batch_count, duration_ms, plan
@@ -51,6 +52,7 @@ class MoveEnvironment:
     leases: Leases
     metadata: MetadataLoader
     storage: StorageQuotas
+    access: Access
     clock: Clock
     scope: TaskScope
 
@@ -167,7 +169,7 @@ class _Runner:
         shipments, obstacle = plan(move, self._queue.topic_id, letters, self._catalog.view.cloud_entries)
         stored_count = 0
         for shipment in shipments:
-            if refusal := await self._append(shipment):
+            if refusal := self._denial(move.author, shipment) or await self._append(shipment):
                 obstacle = refusal
                 break
             stored_count += len(shipment.messages)
@@ -179,6 +181,16 @@ class _Runner:
             await self._leases.release(self._queue, [record.receipt for record in left])
         self._may_hold_batch = False
         return obstacle
+
+    def _denial(self, author: str, shipment: Shipment) -> str:
+        for operation, name in (
+            (Operation.READ_TOPIC, self._source.topic),
+            (Operation.READ_GROUP, self._source.topic),
+            (Operation.WRITE_TOPIC, shipment.destination.topic),
+        ):
+            if (error := self._environment.access.author_denial(author, operation, name, "move task")) is not None:
+                return f"Access was denied: {error.message}."
+        return ""
 
     async def _append(self, shipment: Shipment) -> str:
         """Return why the destination refuses the messages for good, if it does."""

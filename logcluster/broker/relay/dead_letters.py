@@ -14,13 +14,16 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.queues.environment import Letters, Receipts
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.relay.light_queue import BROKER_BYTES_MAX, memory_of
+from logcluster.model.authors import principal_of
 from logcluster.model.errors import (
+    BrokerNotAvailable,
     CoordinatorNotAvailable,
     InvalidRecord,
     LogClusterError,
     MessageTooLarge,
     NotReady,
     QueueFull,
+    TopicAuthorizationFailed,
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import KIB
@@ -35,6 +38,8 @@ from logcluster.runtime.scope import TaskScope
 log = logs.get_logger("relay")
 
 DROP_CAUSES: Final = ("no_exchange", "no_route", "cycle", "too_large", "malformed", "refused", "overloaded")
+_DENIALS: Final = (TopicAuthorizationFailed, BrokerNotAvailable)
+"""The second means that this broker does not know the ACLs yet."""
 LETTER_COST: Final = 100
 COPY_COST: Final = 10
 """Both are in the unit of `LoopBudget`. `_cost` adds the work that depends on a letter's size."""
@@ -81,6 +86,7 @@ class DeadLetterRouter:
         *,
         publish: Callable[[NamedQueue, Message], Confirmation],
         make_letter: MakeLetter,
+        check_rights: Callable[[NamedQueue], None],
         clock: Clock,
         turns: LoopBudget,
         scope: TaskScope,
@@ -88,6 +94,7 @@ class DeadLetterRouter:
         self._catalog = catalog
         self._publish = publish
         self._make_letter = make_letter
+        self._check_rights = check_rights
         self._clock = clock
         self._turns = turns
         self._scope = scope
@@ -141,7 +148,12 @@ class DeadLetterRouter:
                 if not self._catalog.is_current:  # a stale view may lack the next targets
                     errors[index] = error
                     continue
-                letter, next_targets = self._address(target, message, "maxlen")
+                try:
+                    self._check_rights(target)
+                    letter, next_targets = self._address(target, message, "maxlen")
+                except _DENIALS:
+                    errors[index] = error
+                    continue
                 passed += [(index, await self._forward(one, [letter])) for one in next_targets]
         for index, receipts in passed:
             errors[index] = (await receipts())[0] or errors[index]
@@ -158,6 +170,7 @@ class DeadLetterRouter:
         if queue is None:
             # The queue is being created or deleted, or its catalog has not been restored yet.
             raise NotReady("the topic does not belong to a queue of the catalog, so its dead letters have no exchange")
+        self._check_rights(queue)
         return queue
 
     def send(self, queue: NamedQueue, letters: Letters) -> None:
@@ -185,7 +198,12 @@ class DeadLetterRouter:
             queue, message, reason = self._backlog.popleft()
             self._backlog_bytes -= memory_of(message)
             await self._turns.begin(_cost(message))
-            letter, targets = self._address(queue, message, reason)
+            try:
+                self._check_rights(queue)
+                letter, targets = self._address(queue, message, reason)
+            except _DENIALS:
+                self._drop(queue, "refused")
+                continue
             for target in targets:
                 await self._turns.begin(COPY_COST)
                 self._publish(target, letter).add_done_callback(partial(self._count_loss, queue, target))
@@ -206,7 +224,9 @@ class DeadLetterRouter:
             return message, []
         try:
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
-            routed = view.route(exchange, letter.routing_keys, letter.headers)
+            routed = view.route(exchange, letter.routing_keys, letter.headers, principal_of(queue.author))
+        except _DENIALS:
+            raise
         except (ValueError, LogClusterError):
             # Publishers choose the headers. Retrying would block the queue's other letters forever.
             self._drop(queue, "malformed")

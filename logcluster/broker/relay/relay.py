@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -54,6 +55,7 @@ class RelayEnvironment:
     metadata: MetadataLoader
     producer_ids: ProducerIds
     make_letter: MakeLetter
+    check_dead_letters: Callable[[NamedQueue], None]
     clock: Clock
     entropy: Entropy
     turns: LoopBudget
@@ -84,6 +86,7 @@ class BrokerRelay:
             catalog,
             publish=self.publish,
             make_letter=environment.make_letter,
+            check_rights=environment.check_dead_letters,
             clock=clock,
             turns=environment.turns,
             scope=scope,

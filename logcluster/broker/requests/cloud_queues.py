@@ -117,7 +117,7 @@ class CloudQueueRequests:
                 return current.described(), False
         cloud_rules.check_entry(wanted)
         self._access.check(caller, Operation.CREATE_TOPIC, wanted.topic)
-        self._check_redrive(caller, wanted, wanted.attributes.redrive)
+        wanted = replace(wanted, author=self._check_redrive(caller, wanted, wanted.attributes.redrive))
         self._quotas.changing(caller, 1)
         with audited(caller, "create_cloud_queue", name, **_for_audit(attributes), tags=sorted(tags)):
             stored = await self._catalog.change_cloud_queue(wanted, Create(wanted, tuple(attributes)))
@@ -126,18 +126,20 @@ class CloudQueueRequests:
                 await self._leases.count(leased_queue(stored), 0)
         return stored.described(), stored.created_ms == wanted.created_ms
 
-    def _check_redrive(self, caller: Caller, source: CloudEntry, redrive: Redrive | None) -> None:
-        """The broker copies dead letters on behalf of whoever set the policy."""
+    def _check_redrive(self, caller: Caller, source: CloudEntry, redrive: Redrive | None) -> str:
+        """The broker copies dead letters on behalf of whoever set the policy. Returns that author."""
         if redrive is not None:
             self._access.check(caller, Operation.READ_TOPIC, source.topic)
             self._access.check(caller, Operation.WRITE_TOPIC, TOPIC_PREFIX + redrive.queue)
+        return "" if redrive is None else self._access.author_of_definition(caller)
 
     async def alter(self, caller: Caller, name: str, attributes: Mapping[str, object]) -> None:
         entry = await self._entry(caller, Operation.ALTER_TOPIC_CONFIG, name)
         self.check_timely()  # an outdated retention period would expire messages
         change = Alter(attributes, time_ms=self._clock.now_ms())
         cloud_rules.changed(entry, change)
-        self._check_redrive(caller, entry, cast("Redrive | None", attributes.get("redrive")))
+        author = self._check_redrive(caller, entry, cast("Redrive | None", attributes.get("redrive")))
+        change = change._replace(author=author)
         with audited(caller, "alter_cloud_queue", name, **_for_audit(attributes)):
             await self._catalog.change_cloud_queue(entry, change)
 
@@ -191,7 +193,7 @@ class CloudQueueRequests:
             total_count=sum(counts),
             started_ms=self._clock.now_ms(),
         )
-        move = StoredMove(task, tuple(target.id for target in targets))
+        move = StoredMove(task, tuple(target.id for target in targets), self._access.author_of(caller))
         with audited(caller, "start_move_task", source, destination=destination, rate_max=rate_max):
             await self._catalog.change_cloud_queue(entry, StartMove(move))
         return task

@@ -17,7 +17,9 @@ from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOption
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, audited, log_change, log_failed_change
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.route_rights import permissions_of
 from logcluster.broker.requests.storage_quotas import StorageQuotas
+from logcluster.core.catalog.records import Authored, key_of, with_author
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     ExchangeNotFound,
@@ -29,7 +31,6 @@ from logcluster.model.errors import (
     StorageQuotaExceeded,
 )
 from logcluster.model.routing.entries import (
-    ANY_QUEUE,
     DEFAULT_EXCHANGE,
     REPLY_QUEUE,
     RESERVED_PREFIX,
@@ -127,11 +128,11 @@ class RoutingSession:
         await self._catalog.ready()
         exists = self._catalog.view.exchange(self.virtual_host, exchange.name) is not None
         self._check(Operation.DESCRIBE_TOPIC if exists else Operation.CREATE_TOPIC, exchange.name)
-        if not exists and isinstance(alternate := exchange.arguments.get("alternate-exchange"), str):
-            self._check(Operation.READ_TOPIC, exchange.name)
-            self._check(Operation.WRITE_TOPIC, alternate or ANY_QUEUE)
+        exchange = replace(exchange, virtual_host=self.virtual_host)
+        exchange = self._signed(exchange, is_checked=not exists)
         with self._audited("declare_exchange", exchange.name, is_skipped=exists, type=exchange.type):
-            await self._catalog.declare_exchange(replace(exchange, virtual_host=self.virtual_host))
+            await self._catalog.declare_exchange(exchange)
+        await self._take_over(exchange)
 
     async def delete_exchange(self, name: str, *, if_unused: bool = False) -> None:
         """Delete an exchange and its bindings."""
@@ -189,10 +190,6 @@ class RoutingSession:
             raise PreconditionFailed("only a connection can declare an exclusive queue", hint="")
         name = name or f"{RESERVED_PREFIX}gen-{self._environment.random_id().hex()}"
         self._check(Operation.DESCRIBE_TOPIC if exists else Operation.CREATE_TOPIC, name)
-        if not exists:
-            self._check_dead_letters(name, arguments)
-            if not is_exclusive:
-                self._environment.quotas.changing(self.caller, 1)
         wanted = NamedQueue(
             virtual_host=self.virtual_host,
             name=name,
@@ -201,23 +198,39 @@ class RoutingSession:
             arguments=arguments,
             owner=self.owner if is_exclusive else None,
         )
+        wanted = self._signed(wanted, is_checked=not exists)
+        if not exists and not is_exclusive:
+            self._environment.quotas.changing(self.caller, 1)
         with self._audited("declare_queue", name, is_skipped=exists or is_exclusive, arguments=sorted(arguments)):
             queue = await self._catalog.declare_queue(wanted, self.owner)
+        await self._take_over(wanted)
         if self.owner is None:  # counting loads the queue, which a restore must not do while its topic is closed
             return queue, QueueCounts()
         try:
             return queue, await self._relay.count(queue, is_use=True)
         except QueueNotFound:  # it expired or was deleted in the meantime, so the declaration creates it again
             self._check(Operation.CREATE_TOPIC, name)
-            self._check_dead_letters(name, arguments)
+            wanted = self._signed(wanted)
             return await self._catalog.declare_queue(wanted, self.owner), QueueCounts()
 
-    def _check_dead_letters(self, name: str, arguments: Table) -> None:
-        """The broker publishes dead letters on behalf of whoever declared the queue."""
-        if isinstance(exchange := arguments.get("x-dead-letter-exchange"), str):
-            key = arguments.get("x-dead-letter-routing-key")
-            self._check(Operation.READ_TOPIC, name)
-            self._check(Operation.WRITE_TOPIC, exchange or (key if isinstance(key, str) else ANY_QUEUE))
+    def _signed(self, entry: Authored, *, is_checked: bool = True) -> Authored:
+        """Make the caller the author of an entry, if it passes messages on."""
+        permissions = permissions_of(entry)
+        for operation, name in permissions if is_checked else ():
+            self._access.check(self.caller, operation, name)
+        return with_author(entry, self._access.author_of_definition(self.caller) if permissions else "")
+
+    async def _take_over(self, declared: Exchange | NamedQueue | Binding) -> None:
+        """Replace the denied author of an entry that the caller has declared again, if the caller is permitted."""
+        access = self._access
+        stored = self._catalog.view.entry(key_of(declared))
+        if not isinstance(stored, Exchange | NamedQueue | Binding) or stored.author in ("", declared.author):
+            return
+        permissions = permissions_of(stored)
+        if not all(access.author_may(stored.author, *one) for one in permissions) and all(
+            access.may(self.caller, *one) for one in permissions
+        ):
+            await self._catalog.take_over(stored, access.author_of_definition(self.caller))
 
     async def delete_queue(self, name: str, *, if_unused: bool = False, if_empty: bool = False) -> int:
         """Delete a queue if it exists, and return the number of its ready messages."""
@@ -285,8 +298,7 @@ class RoutingSession:
     async def _change_binding(
         self, action: str, change: Callable[[Binding, Owner | None], Awaitable[None]], binding: Binding
     ) -> None:
-        self._check(Operation.READ_TOPIC, binding.source)
-        self._check(Operation.WRITE_TOPIC, binding.destination)
+        binding = self._signed(replace(binding, virtual_host=self.virtual_host))
         await (self._check_timely() if action == "unbind" else self._catalog.ready())
         view = self._catalog.view
         queue = view.queue(self.virtual_host, binding.destination) if binding.destination_type == "queue" else None
@@ -298,7 +310,9 @@ class RoutingSession:
         is_audited = queue is None or queue.owner is None
         version = view.version
         try:
-            await change(replace(binding, virtual_host=self.virtual_host), self.owner)
+            await change(binding, self.owner)
+            if action == "bind":
+                await self._take_over(binding)
         except BaseException as error:
             if is_audited:
                 log_failed_change(self.caller, record, error)
@@ -335,7 +349,7 @@ class RoutingSession:
                 raise ReservedName(
                     f"cannot publish to internal exchange '{exchange}' in vhost '{self.virtual_host}'", hint=""
                 )
-            return view.route(found, routing_keys, headers) or self._unroutable()
+            return view.route(found, routing_keys, headers, self.caller.principal) or self._unroutable()
         queues = []
         for key in routing_keys if len(routing_keys) == 1 else dict.fromkeys(routing_keys):
             if key.startswith(_REPLY_PREFIX):

@@ -20,6 +20,7 @@ class StoredMove(NamedTuple):
 
     task: MoveTask
     destination_ids: tuple[int, ...] = ()
+    author: str = ""
 
     @property
     def is_active(self) -> bool:
@@ -37,6 +38,8 @@ class CloudEntry(NamedQueue):
     modified_ms: int = 0
     moves: tuple[StoredMove, ...] = ()
     """The newest first. Only that one can be active."""
+    author: str = ""
+    """Who set the redrive policy."""
 
     @property
     def topic(self) -> str:
@@ -76,6 +79,8 @@ class Alter(NamedTuple):
     attributes: Mapping[str, object] = {}
     tags: Mapping[str, str | None] = {}
     time_ms: int = 0
+    author: str = ""
+    """Applies if the attributes include the redrive policy."""
 
 
 class Delete(NamedTuple):

@@ -168,7 +168,8 @@ def _altered(entry: CloudEntry, change: Alter) -> CloudEntry:
     # A message sets `has_priorities`, so that does not count as a modification.
     is_modified = replace(attributes, has_priorities=entry.attributes.has_priorities) != entry.attributes
     modified_ms = max(entry.modified_ms, change.time_ms) if is_modified else entry.modified_ms
-    after = replace(entry, attributes=attributes, tags=tags, modified_ms=modified_ms)
+    author = change.author if "redrive" in change.attributes else entry.author
+    after = replace(entry, author=author, attributes=attributes, tags=tags, modified_ms=modified_ms)
     check_entry(after)
     return after
 

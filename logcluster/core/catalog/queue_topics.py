@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.cloud.queues import PRIORITY_COUNT, TOPIC_PREFIX
@@ -16,7 +17,6 @@ SEGMENT_SIZE_BYTES: Final = 16 << 20
 """Small, because finished records are deleted in whole segments."""
 _ADJUSTABLE_TOPIC_KEYS: Final = ("queue.delete.finished", "retention.ms", "segment.bytes")
 _OPTIONAL_TOPIC_KEYS: Final = ("queue.bytes.max", "queue.length.max", "queue.message.ttl.ms", "queue.overflow")
-_DEAD_LETTER_TOPIC_KEY: Final = "queue.dead.letter.topic"
 _DELIVERY_COUNT_MAX: Final = 2**31 - 1
 _FIFO_DELETE_DELAY_MS: Final = 300_000
 """A new leader finds the de-duplication IDs of the last five minutes in the log."""
@@ -80,13 +80,15 @@ def group_settings(queue: NamedQueue) -> dict[str, str]:
         settings["queue.priority.max"] = str(PRIORITY_COUNT if attributes.has_priorities else 0)
         if attributes.redrive is not None:
             settings["queue.delivery.count.limit"] = str(attributes.redrive.receive_count_max)
-            settings[_DEAD_LETTER_TOPIC_KEY] = TOPIC_PREFIX + attributes.redrive.queue
+            settings[DEAD_LETTER_TOPIC_KEY] = TOPIC_PREFIX + attributes.redrive.queue
+            if queue.author:
+                settings[DEAD_LETTER_AUTHOR_KEY] = queue.author
     return settings
 
 
 def surplus_group_keys(queue: NamedQueue) -> tuple[str, ...]:
     """Return the settings that the group must not have."""
-    return (_DEAD_LETTER_TOPIC_KEY,) if isinstance(queue, CloudEntry) and queue.attributes.redrive is None else ()
+    return (DEAD_LETTER_TOPIC_KEY,) if isinstance(queue, CloudEntry) and queue.attributes.redrive is None else ()
 
 
 def has_settings(queue: NamedQueue, image: MetadataImage) -> bool:
@@ -97,4 +99,5 @@ def has_settings(queue: NamedQueue, image: MetadataImage) -> bool:
         and not missing_topic_settings(queue, topic.config)
         and group_settings(queue).items() <= group.items()
         and group.keys().isdisjoint(surplus_group_keys(queue))
+        and (not isinstance(queue, CloudEntry) or bool(queue.author) or DEAD_LETTER_AUTHOR_KEY not in group)
     )

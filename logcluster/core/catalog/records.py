@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+import sys
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from logcluster.core.coordinators.machine import Coordinator, Entity
 from logcluster.model.ids import TopicId
@@ -32,6 +33,7 @@ class TopicRemoval:
 
 
 Entry: TypeAlias = VirtualHost | Exchange | NamedQueue | Binding | TopicRemoval
+Authored = TypeVar("Authored", bound=Exchange | NamedQueue | Binding)
 
 
 class Position(NamedTuple):
@@ -66,6 +68,10 @@ def key_of(entry: Entry) -> bytes:
             names = (entry.virtual_host, entry.source, entry.destination_type, entry.destination, entry.routing_key)
             text = b"".join(map(_sized, names)) + table_to_json(entry.arguments).encode()
             return b"r" + hashlib.sha256(text).digest()[:20]
+
+
+def with_author(entry: Authored, author: str) -> Authored:
+    return entry if entry.author == author else replace(entry, author=sys.intern(author))
 
 
 def exchange_key(virtual_host: str, name: str) -> bytes:

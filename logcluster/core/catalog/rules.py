@@ -23,6 +23,7 @@ from logcluster.core.catalog.records import (
     is_pending,
     key_of,
     removal_key,
+    with_author,
 )
 from logcluster.core.catalog.state import CatalogState, Keys, size_of, source_key
 from logcluster.core.catalog.validation import describe, describe_name
@@ -153,6 +154,11 @@ class CatalogRules:
         if binding.destination_type == "queue" and queue is not None:
             check_access(queue, owner)
         self._remove(key_of(binding))
+
+    def take_over(self, entry: Entry | None, author: str) -> None:
+        """Change the author of an entry, unless it has been replaced or deleted."""
+        if isinstance(entry, Exchange | NamedQueue | Binding) and self.state.entries.get(key_of(entry)) == entry:
+            self._put(with_author(entry, author))
 
     def release(self, owner: Owner) -> bool:
         """Delete as many of a connection's queues as fit into the batch. Return whether that was all of them."""

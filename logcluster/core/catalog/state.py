@@ -39,16 +39,16 @@ def size_of(entry: Entry) -> int:
         case NamedQueue():
             options = entry.options
             names = f"{entry.virtual_host}{entry.name}{options.dead_letter_exchange}{options.dead_letter_routing_key}"
-    return 128 + len(names.encode()) + len(table_to_json(entry.arguments))
+    return 128 + len(entry.author) + len(names.encode()) + len(table_to_json(entry.arguments))
 
 
 def _size_of_cloud_queue(entry: CloudEntry) -> int:
     redrive, permission = entry.attributes.redrive, entry.attributes.redrive_permission
     texts = [entry.name, *entry.tags, *entry.tags.values(), *(permission.queues if permission else ())]
     texts.append(redrive.queue if redrive else "")
-    size_bytes = 160
-    for task, destination_ids in entry.moves:
-        texts += [task.handle, task.source, task.destination or "", task.failure_reason]
+    size_bytes = 160 + len(entry.author)
+    for task, destination_ids, author in entry.moves:
+        texts += [task.handle, task.source, task.destination or "", task.failure_reason + author]
         size_bytes += 48 + 6 * len(destination_ids)
     return size_bytes + sum(len(text.encode()) + 5 for text in texts)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.catalog.matchers import MATCHERS, Bindings, Matcher
@@ -20,6 +20,16 @@ _CACHED_ROUTE_SIZE_BYTES: Final = 250
 Name: TypeAlias = tuple[str, str]
 """A virtual host and a name in it."""
 _predeclared: Final = lru_cache(maxsize=1024)(predeclared)
+
+
+class LinkGuard(Protocol):
+    """Authorizes links, which are bindings and exchanges with an alternate, if they have an author."""
+
+    def is_denied(self, link: Binding | Exchange, /) -> bool:
+        """Whether `follows` must decide for each message."""
+
+    def follows(self, link: Binding | Exchange, publisher: str, /) -> bool:
+        """Whether a principal's message takes a denied link. It raises to refuse the message."""
 
 
 class RoutingView:
@@ -44,6 +54,13 @@ class RoutingView:
         self._matchers: dict[Name, Matcher] = {}
         self._routes: dict[tuple[str, str, str], tuple[NamedQueue, ...]] = {}
         self._routes_size_bytes = 0
+        self._guard: LinkGuard | None = None
+        self._allowed_links: set[int] = set()
+        """The `id` of each link that the guard has allowed since the last change."""
+
+    def set_guard(self, guard: LinkGuard) -> None:
+        self._guard = guard
+        self._forget_routes()
 
     def has_virtual_host(self, name: str) -> bool:
         return name == DEFAULT_VIRTUAL_HOST or name in self._hosts
@@ -87,18 +104,18 @@ class RoutingView:
     # -- routing -------------------------------------------------------------------------------------------------
 
     def route(
-        self, exchange: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table]
+        self, exchange: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table], publisher: str = ""
     ) -> Sequence[NamedQueue]:
         """Return each queue that a message reaches, once. `headers` is called only for a headers exchange."""
         if len(routing_keys) != 1:
-            return self._walk(exchange, routing_keys, headers)[0]
+            return self._walk(exchange, routing_keys, headers, publisher)[0]
         if not exchange.name:
             queue = self._queues.get((exchange.virtual_host, routing_keys[0]))
             return () if queue is None else (queue,)
         key = (exchange.virtual_host, exchange.name, routing_keys[0])
         queues = self._routes.get(key)
         if queues is None:
-            queues, depends_on_headers = self._walk(exchange, routing_keys, headers)
+            queues, depends_on_headers = self._walk(exchange, routing_keys, headers, publisher)
             if not depends_on_headers:
                 size_bytes = _CACHED_ROUTE_SIZE_BYTES + len(key[2]) + 8 * len(queues)
                 if self._routes_size_bytes + size_bytes > ROUTE_CACHE_SIZE_BYTES_MAX:
@@ -108,11 +125,12 @@ class RoutingView:
         return queues
 
     def _walk(
-        self, first: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table]
+        self, first: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table], publisher: str
     ) -> tuple[tuple[NamedQueue, ...], bool]:
-        """Visit each reachable exchange once. Return the queues, and whether the headers were consulted."""
+        """Visit each reachable exchange once. Return the queues, and whether more than the keys mattered."""
         host, depends_on_headers = first.virtual_host, False
         queues: dict[str, NamedQueue] = {}
+        denied: list[Binding | Exchange] = []
         names, seen = [first.name], {first.name}
         for name in names:
             # The caller's entry may be that of a deleted exchange, and must not decide what is cached.
@@ -127,6 +145,8 @@ class RoutingView:
             if (matcher := self._matchers.get((host, name))) is not None:
                 depends_on_headers = depends_on_headers or exchange.type == "headers"
                 for binding in matcher.match(routing_keys, headers):
+                    if binding.author and not self._follows(binding, publisher, denied):
+                        continue
                     destination = self._destination(binding)
                     is_routed = is_routed or destination is not None
                     if isinstance(destination, NamedQueue):
@@ -134,13 +154,26 @@ class RoutingView:
                     elif destination is not None:
                         following.append(destination.name)
             # As in RabbitMQ, the default exchange is no alternate.
-            if not is_routed and (alternate := exchange.arguments.get(ALTERNATE_EXCHANGE)):
+            if (
+                not is_routed
+                and (alternate := exchange.arguments.get(ALTERNATE_EXCHANGE))
+                and self._follows(exchange, publisher, denied)
+            ):
                 following.append(str(alternate))
             for other in following:
                 if other not in seen:
                     seen.add(other)
                     names.append(other)
-        return tuple(queues.values()), depends_on_headers
+        return tuple(queues.values()), depends_on_headers or bool(denied)
+
+    def _follows(self, link: Binding | Exchange, publisher: str, denied: list[Binding | Exchange]) -> bool:
+        if self._guard is None or id(link) in self._allowed_links:
+            return True
+        if not self._guard.is_denied(link):
+            self._allowed_links.add(id(link))
+            return True
+        denied.append(link)
+        return self._guard.follows(link, publisher)
 
     def _destination(self, binding: Binding) -> NamedQueue | Exchange | None:
         if binding.destination_type == "queue":
@@ -149,6 +182,7 @@ class RoutingView:
 
     def _forget_routes(self) -> None:
         self._routes.clear()
+        self._allowed_links.clear()
         self._routes_size_bytes = 0
 
     # -- changes -------------------------------------------------------------------------------------------------

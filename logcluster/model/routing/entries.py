@@ -84,6 +84,8 @@ class Exchange:
     """Only other exchanges can publish to it."""
     arguments: Table = field(default_factory=dict)
     """Optional arguments, such as `alternate-exchange`."""
+    author: str = field(default="", compare=False, repr=False)
+    """Used by brokers: on whose behalf the entry passes messages on. Clients neither set nor receive it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,6 +156,8 @@ class NamedQueue:
     """Differs from the ID of every other queue, including deleted queues of the same name."""
     topic_id: TopicId | None = None
     """The ID of the queue's topic, or `None` for an exclusive queue."""
+    author: str = field(default="", compare=False, repr=False)
+    """Used by brokers: on whose behalf the entry passes messages on. Clients neither set nor receive it."""
 
     @property
     def topic(self) -> str:
@@ -177,6 +181,8 @@ class Binding:
     """The key, or for a topic exchange the pattern, that messages must match."""
     arguments: Table = field(default_factory=dict)
     """For a headers exchange, the headers to match and `x-match`."""
+    author: str = field(default="", compare=False, repr=False)
+    """Used by brokers: on whose behalf the entry passes messages on. Clients neither set nor receive it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

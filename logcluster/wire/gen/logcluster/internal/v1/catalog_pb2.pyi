@@ -28,12 +28,15 @@ class CatalogEntry(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    AUTHOR_FIELD_NUMBER: _builtins.int
     VIRTUAL_HOST_FIELD_NUMBER: _builtins.int
     EXCHANGE_FIELD_NUMBER: _builtins.int
     QUEUE_FIELD_NUMBER: _builtins.int
     BINDING_FIELD_NUMBER: _builtins.int
     TOPIC_REMOVAL_FIELD_NUMBER: _builtins.int
     CLOUD_QUEUE_FIELD_NUMBER: _builtins.int
+    author: _builtins.str
+    """On whose behalf the entry passes messages on; see model/authors.py. From feature level 4."""
     virtual_host: _builtins.str
     @_builtins.property
     def exchange(self) -> _routing_entries_pb2.ExchangeEntry: ...
@@ -50,6 +53,7 @@ class CatalogEntry(_message.Message):
     def __init__(
         self,
         *,
+        author: _builtins.str = ...,
         virtual_host: _builtins.str = ...,
         exchange: _routing_entries_pb2.ExchangeEntry | None = ...,
         queue: _routing_entries_pb2.QueueEntry | None = ...,
@@ -59,7 +63,7 @@ class CatalogEntry(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["virtual_host", "exchange", "queue", "binding", "topic_removal", "cloud_queue"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
@@ -114,6 +118,7 @@ class CatalogMoveTask(_message.Message):
     STARTED_MS_FIELD_NUMBER: _builtins.int
     FAILURE_REASON_FIELD_NUMBER: _builtins.int
     DESTINATION_IDS_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
     handle: _builtins.str
     source: _builtins.str
     destination: _builtins.str
@@ -126,6 +131,7 @@ class CatalogMoveTask(_message.Message):
     total_count: _builtins.int
     started_ms: _builtins.int
     failure_reason: _builtins.str
+    author: _builtins.str
     @_builtins.property
     def destination_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The IDs of the queues that the task may write to. Empty once it has ended."""
@@ -143,10 +149,11 @@ class CatalogMoveTask(_message.Message):
         started_ms: _builtins.int = ...,
         failure_reason: _builtins.str = ...,
         destination_ids: _abc.Iterable[_builtins.int] | None = ...,
+        author: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["destination", b"destination", "destination_ids", b"destination_ids", "failure_reason", b"failure_reason", "handle", b"handle", "moved_count", b"moved_count", "rate_max", b"rate_max", "source", b"source", "started_ms", b"started_ms", "status", b"status", "total_count", b"total_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "destination", b"destination", "destination_ids", b"destination_ids", "failure_reason", b"failure_reason", "handle", b"handle", "moved_count", b"moved_count", "rate_max", b"rate_max", "source", b"source", "started_ms", b"started_ms", "status", b"status", "total_count", b"total_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -163,8 +170,10 @@ class CloudQueueChange(_message.Message):
         DEFINITION_FIELD_NUMBER: _builtins.int
         GIVEN_FIELD_NUMBER: _builtins.int
         IS_RESTORED_FIELD_NUMBER: _builtins.int
+        AUTHOR_FIELD_NUMBER: _builtins.int
         is_restored: _builtins.bool
         """The target of the redrive policy is not checked."""
+        author: _builtins.str
         @_builtins.property
         def definition(self) -> _cloud_queues_pb2.CloudQueueDefinition: ...
         @_builtins.property
@@ -177,10 +186,11 @@ class CloudQueueChange(_message.Message):
             definition: _cloud_queues_pb2.CloudQueueDefinition | None = ...,
             given: _abc.Iterable[_builtins.str] | None = ...,
             is_restored: _builtins.bool = ...,
+            author: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "given", b"given", "is_restored", b"is_restored"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "definition", b"definition", "given", b"given", "is_restored", b"is_restored"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -213,7 +223,9 @@ class CloudQueueChange(_message.Message):
         SET_TAGS_FIELD_NUMBER: _builtins.int
         REMOVED_TAGS_FIELD_NUMBER: _builtins.int
         TIME_MS_FIELD_NUMBER: _builtins.int
+        AUTHOR_FIELD_NUMBER: _builtins.int
         time_ms: _builtins.int
+        author: _builtins.str
         @_builtins.property
         def attributes(self) -> _cloud_queues_pb2.CloudQueueAttributes: ...
         @_builtins.property
@@ -232,10 +244,11 @@ class CloudQueueChange(_message.Message):
             set_tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
             removed_tags: _abc.Iterable[_builtins.str] | None = ...,
             time_ms: _builtins.int = ...,
+            author: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "given", b"given", "removed_tags", b"removed_tags", "set_tags", b"set_tags", "time_ms", b"time_ms"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "author", b"author", "given", b"given", "removed_tags", b"removed_tags", "set_tags", b"set_tags", "time_ms", b"time_ms"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -363,11 +376,17 @@ class ChangeCatalogRequest(_message.Message):
     UNBIND_FIELD_NUMBER: _builtins.int
     RELEASE_FIELD_NUMBER: _builtins.int
     CLOUD_QUEUE_FIELD_NUMBER: _builtins.int
+    TAKE_OVER_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     QUEUE_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     create_virtual_host: _builtins.str
     delete_virtual_host: _builtins.str
+    take_over: _builtins.bytes
+    """Gives a stored entry to `author`, if it still equals this encoded CatalogEntry."""
+    author: _builtins.str
+    """The author of a new exchange, queue or binding."""
     leader_epoch: _builtins.int
     """The leader epoch of the sender's view. A coordinator of an earlier epoch refuses the request."""
     queue_leader_epoch: _builtins.int
@@ -405,17 +424,19 @@ class ChangeCatalogRequest(_message.Message):
         unbind: _routing_entries_pb2.BindingEntry | None = ...,
         release: _routing_entries_pb2.QueueOwner | None = ...,
         cloud_queue: Global___CloudQueueChange | None = ...,
+        take_over: _builtins.bytes = ...,
+        author: _builtins.str = ...,
         owner: _routing_entries_pb2.QueueOwner | None = ...,
         leader_epoch: _builtins.int = ...,
         queue_leader_epoch: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "unbind", b"unbind"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "unbind", b"unbind"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "author", b"author", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__queue_leader_epoch: _TypeAlias = _typing.Literal["queue_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__queue_leader_epoch: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch"]  # noqa: Y015
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create_virtual_host", "delete_virtual_host", "declare_exchange", "delete_exchange", "declare_queue", "delete_queue", "bind", "unbind", "release", "cloud_queue"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create_virtual_host", "delete_virtual_host", "declare_exchange", "delete_exchange", "declare_queue", "delete_queue", "bind", "unbind", "release", "cloud_queue", "take_over"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__queue_leader_epoch) -> _WhichOneofReturnType__queue_leader_epoch | None: ...
