@@ -160,7 +160,7 @@ class ContextBuilder:
             request_budget=budget,
             shared_connections=shared_connections(environment.settings),
             produce=produce,
-            fetch=self._fetch_handler(turns, access),
+            fetch=self._fetch_handler(turns, access, pools),
             offsets=OffsetRequests(broker.replicas, disk=disk, access=access),
             admin=admin,
             forwarder=self._forwarder(produce),
@@ -191,7 +191,7 @@ class ContextBuilder:
             is_stop_announced=lambda: has_stop_notice(config.data.dir),
         )
 
-    def _fetch_handler(self, turns: LoopBudget, access: Access) -> FetchHandler:
+    def _fetch_handler(self, turns: LoopBudget, access: Access, pools: Pools) -> FetchHandler:
         environment, broker = self._environment, self._broker
         settings = environment.settings
 
@@ -212,6 +212,7 @@ class ContextBuilder:
             turns=turns,
             access=access,
             follower_reads=follower_reads,
+            buffers=pools["connection_buffers"],
             may_be_fenced=broker.lifecycle.may_be_fenced,
         )
 

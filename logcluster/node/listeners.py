@@ -98,6 +98,8 @@ def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
         budget=context.request_budget,
     )
     context.settings.watch(lambda current: current.listeners.connections_max, lane.set_connections_max)
+    pools = context.pools
+    lane.buffers, lane.has_shares, lane.on_limit = pools["connection_buffers"], pools.has_shares, pools.report
     metrics.add(server_source({"lane": lane}))
     metrics.add(lane_source(lane))
     if metrics.is_measuring:

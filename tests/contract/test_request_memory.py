@@ -7,6 +7,7 @@ import grpc
 import pytest
 from echo_carriers import Carrier, EchoRequest, EchoResponse, EchoServicer
 
+from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import ClusterAuthorizationFailed, Overloaded
 from logcluster.model.ids import Endpoint
@@ -239,6 +240,24 @@ async def test_responses_that_a_client_does_not_read_are_bounded(world, monkeypa
     await until(lambda: world.servers[0].calls_total == 100 and not world.servers[0]._running)
     (connection,) = world.servers[0]._connections
     assert connection._transport.get_write_buffer_size() + connection._out_size_bytes < 5 * MIB
+
+
+@only("lane")
+async def test_connections_that_do_not_read_are_closed_until_their_user_is_within_its_share(world):
+    (server,) = world.servers
+    server.buffers = pool = Pool("buffers", 50 * MIB)
+    message = EchoRequest(behaviour="huge", count=24 * MIB).SerializeToString()
+    preface = frames.encode_preface(stream_credit_bytes=MIB, frame_size_bytes_max=32 * MIB)
+    for _ in range(6):
+        world.writers.append((await asyncio.open_connection(*world.endpoint))[1])
+        world.writers[-1].write(preface + opening(1, "Unary", len(message)) + message)
+    await until(lambda: server.calls_total == 6 and world.budget.evictions_total >= 2)
+    for connection in 2 * list(server._connections):
+        connection.show_life()
+    await until(lambda: len(server._connections) == 1)
+    assert 0 < pool.used_bytes <= pool.share_bytes
+    await server.stop(0)
+    assert pool.used_bytes == 0
 
 
 class Direct(EchoServicer):

@@ -1,13 +1,15 @@
-"""One user's groups, transactions and topics stop at a share, also after a restart, and leave room for another user."""
+"""What one user holds through the native API stops at a share, and leaves room for another user."""
 
+import asyncio
 from contextlib import AsyncExitStack
 from unittest import mock
 
 import pytest
-from support.sim.teams import with_teams
+from support.sim.teams import ANN, BOB, with_teams
 
 from logcluster.broker.requests import pools as pools_module
-from logcluster.model.errors import LimitExceeded
+from logcluster.broker.requests.fetch import FetchPartition
+from logcluster.model.errors import LimitExceeded, LogClusterError
 
 
 def pools_of(teams, broker_id=0):
@@ -81,3 +83,37 @@ async def test_topics(teams):
     await teams.root.admin.create_topic("d", partitions=5)
     await ann.delete_topic("a")
     await ann.create_topic("b", partitions=4)
+
+
+@with_teams(**{"pools.connection_buffers_bytes_max": 4_000_000, "data.tail_cache_bytes_max": 0})
+async def test_concurrent_fetches_get_smaller_responses(teams):
+    await teams.root.admin.create_topic("t", partitions=1)
+    async with teams.root.producer(compression="none") as producer:
+        for _ in range(8):
+            await producer.send("t", bytes(100_000))
+
+    async def count_batches(fetched):
+        return len(fetched.batches) // 100_000, len(fetched.batches)
+
+    async def fetch_all():
+        fetch, items = teams.nodes[0].node.context.fetch.fetch, [FetchPartition("t", 0, 0)]
+        return await asyncio.gather(*(fetch(caller, items, count_batches) for caller in (ANN, ANN, ANN, BOB)))
+
+    assert await teams.on(0, fetch_all()) == [[8], [1], [1], [8]]
+    assert pools_of(teams)["connection_buffers"].used_bytes == 0
+
+
+@with_teams(**{"listeners.connections_max": 20})
+async def test_lane_connections(teams):
+    lane = teams.nodes[0].node.listeners.lane
+    async with AsyncExitStack() as stack:
+        with pytest.raises(LogClusterError, match="connection limit"):
+            for _ in range(20):
+                await stack.enter_async_context(await teams._client("ann"))
+        assert pools_of(teams).refusals["listeners.connections_max"]
+        for _ in range(2):  # sockets that never log in take the remaining slots
+            silent = mock.Mock()
+            silent.fail.side_effect = lambda _error, silent=silent: lane.slots.left(silent)
+            lane.slots.arrived(silent)
+        assert lane.slots.clients == 20
+        await (await stack.enter_async_context(await teams._client("bob"))).admin.list_topics()

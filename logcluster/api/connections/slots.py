@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections import Counter, OrderedDict
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
+from logcluster.core.rights.pools import may_take_slot
 from logcluster.runtime.open_files import SharedConnections
-
-RESERVE_DIVISOR: Final = 10
 
 Connection = TypeVar("Connection")
 
@@ -46,8 +45,8 @@ class Slots(Generic[Connection]):
         if self.users.get(connection, user) == user:
             return connection in self.users
         remaining = self.free_count + self._held[None] + (self.users[connection] is not None)
-        reserve = max(1, (self.free_count + len(self.users)) // RESERVE_DIVISOR)
-        if has_shares and remaining <= min(reserve, self._held[user]):
+        total = self.free_count + len(self.users)
+        if has_shares and not may_take_slot(held=self._held[user], remaining=remaining, total=total):
             return False
         self._return(connection)
         self._take(connection, user)

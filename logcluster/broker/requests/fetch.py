@@ -39,6 +39,7 @@ from logcluster.broker.requests.partitions import PartitionFinder, find_partitio
 from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.core.replication.read_replica import ClientLocation
+from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import Caller
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import (
@@ -55,6 +56,7 @@ from logcluster.model.limits import (
     BATCH_SIZE_BYTES_MAX,
     DEADLINE_MS_MAX,
     FETCH_SIZE_BYTES_MAX,
+    KIB,
     MIB,
 )
 from logcluster.model.probes import probe
@@ -65,6 +67,8 @@ from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.runtime.ticks import next_tick
 
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
+SHORT_READ_BYTES: Final = 64 * KIB
+"""What a fetch reads, but at least one batch, while its user holds half of its share of the connection buffers."""
 ENDED_PER_S: Final = 5_000
 """The rate at which many waits are ended, so that other work gets its turns."""
 FOLLOWER_RECHECK_MS: Final = 500
@@ -141,6 +145,7 @@ class FetchHandler:
         turns: the budget that all long-running work on this event loop shares.
         follower_reads: without it, only leaders serve.
         may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
+        buffers: counts the records of responses while they are being read.
     """
 
     def __init__(
@@ -153,7 +158,9 @@ class FetchHandler:
         access: Access,
         follower_reads: FollowerReads | None = None,
         may_be_fenced: Callable[[], bool] = lambda: False,
+        buffers: Pool | None = None,
     ) -> None:
+        self._buffers = buffers
         self._may_be_fenced = may_be_fenced
         self._is_watching_contact = False
         self.follower_reads = follower_reads
@@ -318,6 +325,18 @@ class FetchHandler:
         self, caller: Caller, items: Sequence[FetchPartition], budget: _Budget, write: Write[Part]
     ) -> tuple[list[Part], bool]:
         """Read every partition within the budget; also says whether that is an answer, or worth waiting for more."""
+        if not caller.is_node:
+            budget.buffers, budget.user = self._buffers, caller.principal
+        try:
+            return await self._read_each(caller, items, budget, write)
+        finally:
+            if budget.held_bytes:
+                # The response reaches its socket at the end of this turn, and is counted there.
+                asyncio.get_running_loop().call_soon(budget.hold, -budget.held_bytes)
+
+    async def _read_each(
+        self, caller: Caller, items: Sequence[FetchPartition], budget: _Budget, write: Write[Part]
+    ) -> tuple[list[Part], bool]:
         parts: list[Part] = []
         telling: list[Part] = []
         """Those without which a reader would lose something."""
@@ -420,10 +439,15 @@ class FetchHandler:
         replica, offset, is_committed_only = partition.replica, item.fetch_offset, item.is_committed_only
         size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
+        if offset < end_offset and budget.is_short_of_memory:
+            if not budget.is_untouched:
+                raise NoRoomLeft
+            size_bytes_max = min(size_bytes_max, SHORT_READ_BYTES)
         found = read_cached(
             replica, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=is_committed_only
         )
         if found is None and offset >= replica.log.log_start_offset:
+            budget.hold(size_bytes_max)
             found = await read_local(
                 replica,
                 offset,
@@ -432,6 +456,7 @@ class FetchHandler:
                 end_offset=end_offset,
                 finds_aborted=is_committed_only,
             )
+            budget.hold(-size_bytes_max)
         if partition.role is not role:
             probe("fetch.leader_changed_while_reading")
             raise NotLeaderOrFollower(leader_id=partition.leader_id, leader_epoch=partition.leader_epoch)
@@ -441,6 +466,8 @@ class FetchHandler:
         read, fetched.aborted = found
         if not read.data:
             return 0
+        if len(read.data) > SHORT_READ_BYTES:
+            budget.hold(len(read.data))
         if budget.is_of_records:
             room = ResponseSpace(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
             if not budget.is_untouched:
@@ -552,9 +579,11 @@ class _Budget:
     """
 
     __slots__ = (
+        "buffers",
         "first_size_bytes_max",
         "follower_size_bytes",
         "has_follower",
+        "held_bytes",
         "is_of_records",
         "is_untouched",
         "loading",
@@ -562,6 +591,7 @@ class _Budget:
         "refuses_idle",
         "room",
         "size_bytes_min",
+        "user",
     )
 
     def __init__(self, size_bytes_min: int, size_bytes_max: int, size_bytes_default: int, *, as_records: bool) -> None:
@@ -576,11 +606,26 @@ class _Budget:
         self.loading: RemoteReads | None = None
         """Set if the records of any partition are being loaded from the object store."""
         self.may_load = True
+        self.buffers: Pool | None = None
+        self.user, self.held_bytes = "", 0
         self.refuses_idle = False
         """Whether partitions without new records fail, because this broker may no longer lead them."""
         if as_records:
             self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
             self.first_size_bytes_max = min(self.first_size_bytes_max, BATCH_SIZE_BYTES_MAX)
+
+    @property
+    def is_short_of_memory(self) -> bool:
+        """Whether other responses hold half of the user's share. The rest is left to deliveries, which would wait."""
+        pool = self.buffers
+        if pool is None or pool.used_bytes == self.held_bytes:
+            return False
+        return 2 * (pool.held_by(self.user) - self.held_bytes) > pool.share_bytes or not pool.fits(self.user, 1)
+
+    def hold(self, size_bytes: int) -> None:
+        if self.buffers is not None:
+            self.held_bytes += size_bytes
+            self.buffers.add(self.user, size_bytes)
 
     def wait_for_load(self, remote_reads: RemoteReads | None) -> None:
         if not self.may_load:

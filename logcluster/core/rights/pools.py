@@ -13,6 +13,12 @@ from logcluster.model.errors import LimitExceeded
 
 RESERVE_DIVISOR: Final = 8
 SMALL_USER_DIVISOR: Final = 64
+SLOT_RESERVE_DIVISOR: Final = 10
+
+
+def may_take_slot(*, held: int, remaining: int, total: int) -> bool:
+    """The share of a port. A fleet often has one login, so only in the last tenth must it hold fewer than remain."""
+    return remaining > min(max(1, total // SLOT_RESERVE_DIVISOR), held)
 
 
 class Pool:

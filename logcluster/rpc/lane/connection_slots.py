@@ -8,9 +8,11 @@ closed.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Hashable
 from typing import Final, Generic, TypeVar
 
+from logcluster.core.rights.pools import may_take_slot
 from logcluster.model.errors import BrokerNotAvailable
 
 NEWCOMERS_MAX: Final = 512
@@ -48,6 +50,8 @@ class ConnectionSlots(Generic[Connection]):
         self._clients: dict[Connection, None] = {}
         self._nodes: dict[Connection, None] = {}
         self._newcomers: dict[Connection, None] = {}
+        self._users: dict[Connection, str] = {}
+        self._held: Counter[str] = Counter()
 
     @property
     def clients(self) -> int:
@@ -82,7 +86,7 @@ class ConnectionSlots(Generic[Connection]):
         if connection not in self._newcomers or method.startswith(PROOF):
             return True
         if len(self._clients) >= self.clients_max:
-            if method in RESCUE and self.clients_max < self._clients_max_at_start:
+            if self.is_rescue(method):
                 return True
             self.refused_total += 1
             return False
@@ -90,10 +94,36 @@ class ConnectionSlots(Generic[Connection]):
         self._clients[connection] = None
         return True
 
+    def is_rescue(self, method: str) -> bool:
+        return method in RESCUE and self.clients_max < self._clients_max_at_start
+
+    def assign(self, connection: Connection, user: str) -> bool:
+        """Count an admitted connection for a user. Return False if the user has its share."""
+        if connection in self._users or connection not in self._clients:
+            return True
+        if not may_take_slot(
+            held=self._held[user], remaining=self.clients_max - len(self._users), total=self.clients_max
+        ):
+            self.refused_total += 1
+            return False
+        self._users[connection] = user
+        self._held[user] += 1
+        return True
+
+    def displaced_by(self, connection: Connection) -> Connection | None:
+        """Return the oldest client without a user, if this connection needs its slot."""
+        if connection not in self._newcomers or len(self._clients) != self.clients_max:
+            return None
+        return next((other for other in self._clients if other not in self._users), None)
+
     def left(self, connection: Connection) -> None:
         """Release the slot of a closed connection."""
         for slots in (self._clients, self._nodes, self._newcomers):
             slots.pop(connection, None)
+        if (user := self._users.pop(connection, None)) is not None:
+            self._held[user] -= 1
+            if not self._held[user]:
+                del self._held[user]
 
 
 def connection_limit_error(name: str, connections_max: int) -> BrokerNotAvailable:

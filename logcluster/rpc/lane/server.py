@@ -16,8 +16,9 @@ from typing import Any, Final
 
 import grpc
 
+from logcluster.core.rights.pools import Pool
 from logcluster.model import errors
-from logcluster.model.caller import Caller
+from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.probes import probe
 from logcluster.rpc.admission import Connected
 from logcluster.rpc.certificates import Certificates
@@ -31,7 +32,7 @@ from logcluster.rpc.interceptors import (
 )
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.call_details import CallDetails
-from logcluster.rpc.lane.connection_slots import ConnectionSlots, connection_limit_error
+from logcluster.rpc.lane.connection_slots import NODES_ONLY, PROOF, ConnectionSlots, connection_limit_error
 from logcluster.rpc.lane.context import BoundMethod
 from logcluster.rpc.lane.network import LaneNetwork, LaneOptions, Listener, TcpNetwork
 from logcluster.rpc.lane.rounds import Rounds
@@ -101,6 +102,10 @@ class LaneServer:
         self.full_status = error_status(connection_limit_error(name, options.connections_max))
         self.measures: CallMeasures | None = None
         """To be set before the first call: methods are bound to their measures once."""
+        self.buffers: Pool | None = None
+        """Counts the output that clients have not read. The node sets this and the next two."""
+        self.has_shares: Callable[[], bool] = bool
+        self.on_limit: Callable[[str, str], None] = lambda _limit, _user: None
         self._clock = clock
         self._interceptors = (self.boundary, *interceptors)
         self._ssl = ssl
@@ -233,7 +238,14 @@ class LaneServer:
 
     def admits(self, connection: ServerConnection, path: str) -> bool:
         """Whether there is a slot for a connection that calls this method."""
+        user = connection.caller.principal
+        has_share = user != ANONYMOUS and not path.startswith((PROOF, NODES_ONLY)) and self.has_shares()
+        if has_share and (displaced := self.slots.displaced_by(connection)) is not None:
+            displaced.fail(frames.FrameError("too many connections"))
         is_admitted = self.slots.admits(connection, path)
+        if is_admitted and has_share and not self.slots.assign(connection, user):
+            self.on_limit("listeners.connections_max", user)
+            is_admitted = self.slots.is_rescue(path)
         if not is_admitted:
             probe("lane.server.no_place")
             self._tell_refusals()

@@ -18,6 +18,7 @@ from logcluster.rpc.lane.connection import LaneConnection
 from logcluster.rpc.lane.connection_slots import NODES_ONLY
 from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, ServerCall
 from logcluster.rpc.lane.network import WRITE_BUFFER_SIZE_BYTES
+from logcluster.rpc.lane.unsent_output import UnsentOutput
 from logcluster.rpc.large_requests import UNPARSED
 from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
 from logcluster.wire.grpc_details import SIZE_DETAILS
@@ -91,6 +92,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self._has_small_write_buffer = False
         self._unsent_bytes = 0
         """Of responses that the peer does not take, while it is unauthenticated."""
+        self._output: UnsentOutput | None = None
         self._evict: Callable[[], None] | None = None
         """This connection's key in the pool of unauthenticated ones, while it holds anything there."""
 
@@ -115,8 +117,39 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         if self._has_small_write_buffer and self._transport is not None:
             self._unsent_bytes = self._transport.get_write_buffer_size() if self._is_unauthenticated() else 0
             self._update_intake()
+        elif self.server.buffers is not None and not self.is_closed and not self._is_node():
+            self._output = self._output or UnsentOutput(self.server.buffers, self.caller.principal)
+            self._count_output()
+            if self._output.is_far_over_share:
+                self.loop.call_soon(self._evict_for_output)
+
+    def show_life(self) -> None:
+        super().show_life()
+        if self._output is not None:
+            self._count_output()
+            if self._output.check_stalled() and self._output.is_over_share:
+                self._evict_for_output()
+
+    def _count_output(self) -> int:
+        size_bytes = 0 if self._transport is None or self.is_closed else self._transport.get_write_buffer_size()
+        size_bytes += self._out_size_bytes
+        if self._output is not None:
+            self._output.count(size_bytes)
+        return size_bytes
+
+    def _release_output(self) -> None:
+        if self._output is not None:
+            self._output.count(0)
+            self._output = None
+
+    def _evict_for_output(self) -> None:
+        if self._output is not None and self.server.buffers is not None:
+            self.server.on_limit(self.server.buffers.limit, self.caller.principal)
+            self.server.budget.evictions_total += 1
+            self.fail(ConnectionAbortedError("the client does not read its responses"))
 
     def resume_writing(self) -> None:
+        self._release_output()
         super().resume_writing()
         if self._has_small_write_buffer and not self.is_closed and not self.is_write_paused:
             self._unsent_bytes = 0
@@ -134,6 +167,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
     def on_closed(self, error: Exception | None) -> None:
         self._held, self._held_size_bytes, self._proof_size_bytes, self._unsent_bytes = None, 0, 0, 0
         self._end_large_frame()
+        self._release_output()
         self.server.connection_closed(self)
 
     def on_frame(self, kind: int, call_id: int, payload: frames.Buffer) -> None:
@@ -363,8 +397,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
     @property
     def is_backlogged(self) -> bool:
         """The peer has asked for so much more than it takes that no further large response is queued."""
-        unsent_bytes = 0 if self._transport is None or self.is_closed else self._transport.get_write_buffer_size()
-        return unsent_bytes + self._out_size_bytes > UNSENT_BYTES_MAX
+        return self._count_output() > UNSENT_BYTES_MAX or (self._output is not None and self._output.is_far_over_share)
 
     def send_status(
         self, call_id: int, code: grpc.StatusCode, details: str, trailing: frames.MetadataItems = ()
