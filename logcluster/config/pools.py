@@ -27,6 +27,12 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for the undecided prepared transactions that this broker coordinates, about 800 bytes for each."""
     recurring_schedules_bytes_max: Dynamic[PoolBytes] = 48 * MIB
     """Memory for the cluster's recurring schedules, on their coordinator. Each takes about 2 KB plus its record."""
+    queue_records_bytes_max: Dynamic[PoolBytes] = 144 * MIB
+    """Memory for the state of the records that queues have read ahead, delayed or in flight."""
+    queue_workers_bytes_max: Dynamic[PoolBytes] = 64 * MIB
+    """Memory for queue sessions, long polls for leases, and the queue partitions that they load."""
+    message_ids_bytes_max: Dynamic[PoolBytes] = 64 * MIB
+    """Memory for the message IDs within their de-duplication window, about 31 bytes for each."""
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each pool by its name."""

@@ -28,7 +28,7 @@ class LeasesComponent(Component):
         self._context = context
         self._scope = TaskScope("leases", on_fault=context.on_fault)
         self._leader = LeaseLeader(context.components.require(Queues).host, new_key=context.entropy.random_id)
-        self._deduplication = Deduplication(context.replicas, disk=context.disk, scope=self._scope)
+        self._deduplication = Deduplication(context.replicas, disk=context.disk, scope=self._scope, pools=context.pools)
         self.leases = LeaseRouter(
             self._leader,
             self._deduplication,
@@ -37,6 +37,7 @@ class LeasesComponent(Component):
             clock=context.clock,
             scope=self._scope,
             pauses=context.lifecycle.pauses,
+            pool=context.pools["queue_workers"],
         )
 
     def add_services(self, server: RpcServer) -> None:

@@ -87,6 +87,7 @@ class Queues(Component):
             may_be_fenced=context.lifecycle.may_be_fenced,
             was_paused=context.lifecycle.pauses.is_recovering,
             may_be_replaced=context.isolation.may_be_replaced,
+            pools=context.pools,
             turns=context.turns,
             on_fault=context.on_fault,
         )

@@ -134,6 +134,7 @@ def test_no_record_is_early_late_lost_or_out_of_order(seed, order):
                 del due[offset]
             partition.write(lambda: partition.core.parking.sweep(partition.wall_ms))
         elif action < 0.75:
+            core.shrink()
             core.parking.sweep(partition.wall_ms)
         elif action < 0.78:
             if core.decide(offset := draw.randrange(60), "drop"):

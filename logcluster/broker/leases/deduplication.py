@@ -16,7 +16,9 @@ from logcluster.broker.replication.reads import find_recent, read_batches
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests.batch_keys import keyless_record
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
-from logcluster.core.queues.message_ids import MessageIds, digest_of
+from logcluster.broker.requests.pools import Pools
+from logcluster.core.queues.message_ids import ID_SIZE_BYTES, MessageIds, digest_of
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import (
     InvalidRecord,
     LogClusterError,
@@ -36,7 +38,6 @@ from logcluster.runtime.wakeups import Signal, resolve
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
 
 PARTITION_IDS_MAX: Final = 1_000_000
-BROKER_IDS_MAX: Final = 2_000_000
 READ_SIZE_BYTES: Final = MIB
 SWEEP_INTERVAL_MS: Final = 5_000
 _HEADER_NAME: Final = MESSAGE_ID_HEADER.encode()
@@ -47,7 +48,8 @@ _SeenId = tuple[bytes, int, int]
 class RecentIds:
     """The message IDs of one partition. It is a `StateMachine`, so it ends with the leadership."""
 
-    def __init__(self, leadership: Leadership, everywhere: dict[Leadership, RecentIds]) -> None:
+    def __init__(self, leadership: Leadership, everywhere: dict[Leadership, RecentIds], pool: Pool) -> None:
+        self.account = pool.account()
         self.ids = MessageIds()
         self.is_loading = self.is_loaded = False
         self.failure: LogClusterError | None = None
@@ -65,16 +67,25 @@ class RecentIds:
     def end(self, error: LogClusterError) -> None:
         """The next leader reads the IDs again."""
         del self._everywhere[self._leadership]
+        self.account.close()
         self.ids = MessageIds()
         self.changed.notify()
+
+    def recount(self) -> None:
+        """Charge the pool for exactly the IDs that are remembered now."""
+        self.account.close()
+        if not self._leadership.is_over:
+            self.account = self.account.pool.account()
+            for user, size_bytes in self.ids.sizes().items():
+                self.account.add(user, size_bytes)
 
     def forget_old(self) -> None:
         replica = self._leadership.replica
         clock = replica.clock
         self.ids.forget_older(replica.config.message_deduplication_ms, clock.monotonic_ms(), clock.now_ms())
 
-    async def load(self, disk: DiskExecutor) -> None:
-        """Read the IDs of the window from the log. After a failure, it can be repeated."""
+    async def load(self, disk: DiskExecutor, user: str) -> None:
+        """Read the IDs of the window from the log, at this user's expense. After a failure, it can be repeated."""
         replica, self.ids = self._leadership.replica, MessageIds()
         end_offset, wall_ms = replica.log.log_end_offset, replica.clock.now_ms()
         try:
@@ -86,7 +97,11 @@ class RecentIds:
                 found, offset = await _read_ids(replica, offset, end_offset, disk)
                 for digest, record_offset, timestamp_ms in found:
                     if since_ms <= timestamp_ms <= until_ms:
-                        self.ids.add(digest, record_offset, min(timestamp_ms, wall_ms))
+                        self.ids.add(digest, record_offset, min(timestamp_ms, wall_ms), user)
+                self.recount()
+                if (pool := self.account.pool).held_by(user) > 2 * pool.share_bytes:
+                    # Any producer can write the header, so the log may have far more IDs than a leader would accept.
+                    raise _too_many(f"`{pool.limit}` has no room for the message IDs")
             self.ids.mark(end_offset, replica.clock.monotonic_ms())
             self.is_loaded = True
         except LogClusterError as error:
@@ -99,14 +114,13 @@ class RecentIds:
 class Deduplication:
     """De-duplicates the appends to the partitions that this broker leads."""
 
-    def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, scope: TaskScope) -> None:
+    def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, scope: TaskScope, pools: Pools) -> None:
+        self._pools, self._pool = pools, pools["message_ids"]
         self._partitions = partitions
         self._disk = disk
         self._scope = scope
         self._recent: dict[Leadership, RecentIds] = {}
         self._sweep_timer: asyncio.TimerHandle | None = None
-        self._id_count = 0
-        """Of all partitions. It includes IDs that were forgotten since the last sweep."""
 
     def close(self) -> None:
         if self._sweep_timer is not None:
@@ -127,7 +141,8 @@ class Deduplication:
         digests = [_digest(record) for record in records]
         if None in digests:
             raise InvalidRecord(f"every record needs a message ID of 1 to {MESSAGE_ID_SIZE_BYTES_MAX} bytes")
-        recent = await self._loaded(leadership, timeout_ms)
+        user = request.partition.user
+        recent = await self._loaded(leadership, user, timeout_ms)
         recent.forget_old()
         new: dict[bytes, DecodedRecord] = {}
         response = pb.AppendUniqueResponse()
@@ -137,8 +152,10 @@ class Deduplication:
             if not is_duplicate:
                 new[digest] = record
         if new:
-            self._check_room(recent, len(new))
-            _append(leadership, recent.ids, new)
+            self._check_room(recent, user, len(new))
+            size_bytes = recent.ids.size_of(user)
+            _append(leadership, recent.ids, new, user)
+            recent.account.add(user, recent.ids.size_of(user) - size_bytes)
         for offset, timestamp_ms in filter(None, map(recent.ids.find, filter(None, digests))):
             response.offsets.append(offset)
             response.timestamps_ms.append(timestamp_ms)
@@ -147,13 +164,14 @@ class Deduplication:
             await committed
         return response
 
-    async def _loaded(self, leadership: Leadership, timeout_ms: int) -> RecentIds:
-        recent = self._recent.get(leadership) or RecentIds(leadership, self._recent)
+    async def _loaded(self, leadership: Leadership, user: str, timeout_ms: int) -> RecentIds:
+        recent = self._recent.get(leadership) or RecentIds(leadership, self._recent, self._pool)
         self._sweep_later()
         if not recent.is_loaded:
             if not recent.is_loading:
+                self._check_room(recent, user, 1)
                 recent.is_loading, recent.failure = True, None
-                self._scope.spawn(recent.load(self._disk), name="message-ids")
+                self._scope.spawn(recent.load(self._disk, user), name="message-ids")
             await recent.changed.wait(timeout_ms)
         replica = leadership.replica
         if leadership.is_over:
@@ -162,22 +180,20 @@ class Deduplication:
             raise recent.failure or Overloaded("the partition's leader is still reading the recent message IDs")
         return recent
 
-    def _check_room(self, recent: RecentIds, count: int) -> None:
-        is_partition_full = len(recent.ids) + count > PARTITION_IDS_MAX
-        if is_partition_full or self._id_count + count > BROKER_IDS_MAX:
-            holder, limit = ("partition", PARTITION_IDS_MAX) if is_partition_full else ("broker", BROKER_IDS_MAX)
-            raise Overloaded(
-                f"the {holder} has reached its limit of {limit:,} message IDs within the de-duplication window",
-                hint="send more slowly, use more partitions and brokers, or lower message.deduplication.ms",
-            )
-        self._id_count += count
+    def _check_room(self, recent: RecentIds, user: str, count: int) -> None:
+        if len(recent.ids) + count > PARTITION_IDS_MAX:
+            self._pools.report("partition_message_ids", user)
+            raise _too_many(f"the partition has reached its limit of {PARTITION_IDS_MAX:,} message IDs")
+        if not self._pool.fits(user, count * ID_SIZE_BYTES):
+            self._pools.report(self._pool.limit, user)
+            raise _too_many(f"the user's share of `{self._pool.limit}` has no room for more message IDs")
 
     def _sweep(self) -> None:
         for recent in self._recent.values():
             recent.forget_old()
-        self._id_count = sum(len(recent.ids) for recent in self._recent.values())
+            recent.recount()
         self._sweep_timer = None
-        if self._id_count or any(recent.is_loading for recent in self._recent.values()):
+        if any(recent.ids or recent.is_loading for recent in self._recent.values()):
             self._sweep_later()
 
     def _sweep_later(self) -> None:
@@ -185,12 +201,18 @@ class Deduplication:
             self._sweep_timer = asyncio.get_running_loop().call_later(SWEEP_INTERVAL_MS / 1000, self._sweep)
 
 
+def _too_many(reason: str) -> Overloaded:
+    """IDs expire by themselves, so clients should retry, which they would not after `LimitExceeded`."""
+    hint = "send more slowly, use more partitions and brokers, or lower message.deduplication.ms"
+    return Overloaded(f"{reason} within the de-duplication window", hint=hint)
+
+
 def _digest(record: DecodedRecord) -> bytes | None:
     message_id = dict(record.headers).get(MESSAGE_ID_HEADER)
     return digest_of(message_id) if message_id and len(message_id) <= MESSAGE_ID_SIZE_BYTES_MAX else None
 
 
-def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, DecodedRecord]) -> None:
+def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, DecodedRecord], user: str) -> None:
     """Append records in as many batches as the topic's size limit requires, and remember their IDs."""
     replica = leadership.replica
     wall_ms, size_bytes_max = stamp_ms(replica.clock), replica.config.max_message_bytes
@@ -208,7 +230,7 @@ def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, Decode
     for data, header, (_, digests) in zip(built, headers, batches, strict=True):
         appended = leadership.append(data, header, acks_all=True)
         for offset, digest in enumerate(digests, appended.base_offset):
-            ids.add(digest, offset, max(wall_ms, appended.log_append_time_ms))
+            ids.add(digest, offset, max(wall_ms, appended.log_append_time_ms), user)
         ids.mark(replica.log.log_end_offset, replica.clock.monotonic_ms())
 
 

@@ -49,6 +49,10 @@ class LeaseLeader:
         response = pb.StartLeasesResponse()
         if not leases:
             response.is_at_limit = not core.has_in_flight_room
+            if response.is_at_limit:
+                pools = self._queues.environment.pools
+                limit = pools["queue_records"].limit if core.is_throttled else "queue.in.flight.max"
+                pools.report(limit, request.queue.user)
             return response
         key = core.leases.key = core.leases.key or self._new_key()
         by_offset = {lease.offset: lease for lease in leases}
@@ -71,7 +75,7 @@ class LeaseLeader:
     async def await_available(self, request: pb.AwaitAvailableRequest, timeout_ms: int) -> pb.AwaitAvailableResponse:
         """Wait until records can be leased. Cancellation: atomic."""
         self._queues.environment.on_lease_request(request.queue.group, request.wait_ms)
-        queue = self._queues.open(request.queue.group, request.queue)
+        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.changed.until(lambda: queue.is_over or queue.share(1), request.wait_ms)
         await queue.require_core(timeout_ms=timeout_ms)
@@ -80,7 +84,7 @@ class LeaseLeader:
     async def settle(self, request: pb.SettleLeasesRequest, timeout_ms: int) -> pb.SettleLeasesResponse:
         """Delete records, or change their leases. Cancellation: it may be done."""
         self._queues.environment.on_lease_request(request.queue.group, 0)
-        queue = self._queues.open(request.queue.group, request.queue)
+        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
         core = await queue.require_core(timeout_ms=timeout_ms)
         leases, now_ms, wall_ms = core.leases, self._clock.monotonic_ms(), self._clock.now_ms()
         core.expire(now_ms, wall_ms)
@@ -115,11 +119,11 @@ class LeaseLeader:
 
     async def count(self, request: pb.CountUnfinishedRequest, timeout_ms: int) -> pb.CountUnfinishedResponse:
         """Count the unfinished records. Cancellation: atomic."""
-        queue = self._queues.open(request.queue.group, request.queue)
+        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
         core = await queue.require_core(timeout_ms=timeout_ms)
         queue.reader.read_on()
         await queue.changed.until(lambda: not queue.reader.is_reading, READ_WAIT_MS)
-        if not queue.reader.is_reading:
+        if not queue.reader.is_reading and not core.pressure:
             await queue.reader.delays.scan(core.waiting.unknown_offset, self._queues.environment.disk)
         counts = await waiting.count(queue, self._queues.environment, timeout_ms=timeout_ms)
         core = await queue.require_core(timeout_ms=timeout_ms)
@@ -131,7 +135,7 @@ class LeaseLeader:
 
     async def purge(self, request: pb.PurgeUnfinishedRequest, timeout_ms: int) -> pb.PurgeUnfinishedResponse:
         """Finish all records that no worker's session holds. Cancellation: it may be done."""
-        queue = self._queues.open(request.queue.group, request.queue)
+        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
         remaining_ms = await waiting.prepare_purge(queue, self._queues.environment, timeout_ms=timeout_ms)
         await waiting.purge(queue, self._queues.environment, timeout_ms=remaining_ms, includes_leased=True)
         return pb.PurgeUnfinishedResponse()
@@ -140,7 +144,7 @@ class LeaseLeader:
         self, name: pb.LedPartition, count: int, timeout_ms: int
     ) -> tuple[QueuePartitionDriver, QueuePartitionState]:
         """Return a queue when it has read enough records for a request, or all that there are."""
-        queue = self._queues.open(name.group, name)
+        queue = self._queues.open(name.group, name, name.user)
         core = await queue.require_core(timeout_ms=timeout_ms)
         reader = queue.reader
         reader.require_scan()

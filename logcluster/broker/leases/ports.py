@@ -11,11 +11,12 @@ from logcluster.model.routing.messages import Message
 
 
 class LeasedQueue(NamedTuple):
-    """A group's queue on a topic."""
+    """A group's queue on a topic, and the user whose shares of the pools a request uses."""
 
     group: str
     topic: str
     topic_id: TopicId
+    user: str = ""
 
 
 class LeasedRecord(NamedTuple):
@@ -67,6 +68,7 @@ class Leases(Protocol):
 
         Raises:
             QueueFull: `queue.in.flight.max` records are in flight. Raised only if `wait_ms` is 0.
+            LimitExceeded: the user has too many waiting calls or loaded queues.
         """
 
     async def delete(
@@ -94,7 +96,7 @@ class Leases(Protocol):
         """
 
     async def append_once(
-        self, topic: str, topic_id: TopicId, partition: int, messages: Sequence[Message]
+        self, topic: str, topic_id: TopicId, partition: int, messages: Sequence[Message], user: str = ""
     ) -> list[StoredOnce]:
         """Append, in order, the messages whose `MESSAGE_ID_HEADER` the partition has not stored recently.
 

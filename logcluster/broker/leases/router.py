@@ -23,6 +23,7 @@ from logcluster.core.metadata.feature_levels import LEASES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.queues.receipts import partition_of_receipt
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import (
     LogClusterError,
     MessageTooLarge,
@@ -47,6 +48,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb, leases_
 POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=5_000)
 WATCH_MS: Final = 30_000
 """Shorter than the time after which a leader unloads a queue that nobody asks for."""
+POLL_SIZE_BYTES: Final = 1_500
 COMBINED_RECEIPTS_MAX: Final = 16
 """A deletion with more receipts gets a request of its own."""
 
@@ -85,7 +87,9 @@ class LeaseRouter:
         clock: Clock,
         scope: TaskScope,
         pauses: PauseDetector,
+        pool: Pool,
     ) -> None:
+        self._pool = pool
         self._pauses = pauses
         self._leader = leader
         self._deduplication = deduplication
@@ -146,14 +150,20 @@ class LeaseRouter:
                 is_at_limit = is_at_limit or started.is_at_limit
             if is_at_limit and not wait_ms:
                 raise QueueFull(
-                    f"the queue of group {queue.group!r} has reached queue.in.flight.max",
+                    f"the queue of group {queue.group!r} has reached queue.in.flight.max or its owner's memory limit",
                     hint="delete the records that have been processed",
                     topic=queue.topic,
                 )
             remaining_ms = deadline_ms - self._clock.monotonic_ms()
             if remaining_ms <= 0 or self._is_ending:
                 return []
-            if (woken := await self._polls_of(queue).wait(partitions, count_max, remaining_ms)) is None:
+            self._pool.check(queue.user, size_bytes := POLL_SIZE_BYTES + 8 * len(partitions))
+            self._pool.add(queue.user, size_bytes)
+            try:
+                woken = await self._polls_of(queue).wait(partitions, count_max, remaining_ms)
+            finally:
+                self._pool.add(queue.user, -size_bytes)
+            if woken is None:
                 return []
             asked = [woken]
 
@@ -299,12 +309,12 @@ class LeaseRouter:
         )
 
     async def append_once(
-        self, topic: str, topic_id: TopicId, partition: int, messages: Sequence[Message]
+        self, topic: str, topic_id: TopicId, partition: int, messages: Sequence[Message], user: str = ""
     ) -> list[StoredOnce]:
         builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=BATCH_SIZE_BYTES_MAX)
         if not all(builder.append(0, *message) for message in messages):
             raise MessageTooLarge(f"the records of one request must not exceed {BATCH_SIZE_BYTES_MAX} bytes")
-        name = pb.LedPartition(topic=topic, topic_id=topic_id, partition=partition)
+        name = pb.LedPartition(topic=topic, topic_id=topic_id, partition=partition, user=user)
         request = pb.AppendUniqueRequest(partition=name, batch=builder.build())
         response = await self._call(name, "AppendUnique", self._deduplication.append, request)
         return list(map(StoredOnce, response.offsets, response.timestamps_ms, response.are_duplicates))
@@ -378,7 +388,9 @@ def _hash(attempt_id: str) -> int:
 
 
 def _name(queue: LeasedQueue, partition: int) -> pb.LedPartition:
-    return pb.LedPartition(topic=queue.topic, topic_id=queue.topic_id, partition=partition, group=queue.group)
+    return pb.LedPartition(
+        topic=queue.topic, topic_id=queue.topic_id, partition=partition, group=queue.group, user=queue.user
+    )
 
 
 def _decode(partition: int, leased: pb.LeasedBatches) -> list[LeasedRecord]:

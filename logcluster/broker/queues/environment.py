@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.queues.window import WindowMemory
+from logcluster.broker.requests.pools import Pools
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.queues.counts import CountBook
 from logcluster.model.errors import LogClusterError
@@ -51,6 +52,7 @@ class Environment:
         letters: the dead-letter topics.
         image: returns the newest metadata.
         idle_ms_max: a queue without workers is abandoned after this time.
+        creator_of: returns the user who declared the named queue of a topic, or an empty string.
         may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
         was_paused: see `PauseDetector.is_recovering`.
         may_be_replaced: see `Isolation.may_be_replaced`.
@@ -69,6 +71,8 @@ class Environment:
     letters: DeadLetterTopics
     image: Callable[[], MetadataImage]
     idle_ms_max: int
+    pools: Pools
+    creator_of: Callable[[TopicId], str] = lambda _: ""
     may_be_fenced: Callable[[], bool] = lambda: False
     was_paused: Callable[[], bool] = lambda: False
     may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False

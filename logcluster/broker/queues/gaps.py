@@ -27,6 +27,10 @@ class UnreadGaps:
         self._count = 0
         self._scanned_offset = 0
 
+    @property
+    def size_bytes(self) -> int:
+        return 100 * len(self._gaps)
+
     async def scan(self, from_offset: int, disk: DiskExecutor) -> None:
         """Look for further gaps from an offset on.
 

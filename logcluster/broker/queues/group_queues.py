@@ -92,10 +92,15 @@ class GroupQueues:
         on_idle: Callable[[GroupQueues], None],
     ) -> None:
         self.group = group
+        self.consumer = ""
+        """The first user who has consumed since the group was loaded."""
+        self.account = environment.pools["queue_workers"].account()
         self.policy = policy
         self.queues: dict[TopicIdPartition, QueuePartitionDriver] = {}
         self.direct_workers: dict[QueuePartitionDriver, DirectWorker] = {}
-        self.sessions = GroupSessions(on_end=self._on_session_end, metadata_offset=lambda: environment.image().offset)
+        self.sessions = GroupSessions(
+            pools=environment.pools, on_end=self._on_session_end, metadata_offset=lambda: environment.image().offset
+        )
         self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused))
         self._environment = environment
         self._led = led
@@ -124,6 +129,7 @@ class GroupQueues:
         """Nobody wants it any more, or the broker ends."""
         self.end_waits()
         self.sessions.close()
+        self.account.close()
         for queue in list(self.queues.values()):
             queue.close()
         for timer in (self._idle_timer, self._refresh_timer, self._check_timer):
@@ -254,6 +260,7 @@ class GroupQueues:
             order=self.order,
             session_ids=lambda: self._sessions_of(replica.topic),
             credit=lambda: self._credit_for(replica.topic),
+            consumer=lambda: self.consumer,
             on_available=self._on_available,
             on_over=self._on_queue_over,
             reset_offset=reset_offset,
@@ -300,7 +307,7 @@ class GroupQueues:
 
         Raises: as `GroupSessions.open`.
         """
-        connection = self.sessions.open(request, caller)
+        connection = self.sessions.open(request, caller, len(self._led(request.topics)[0]))
         session = connection.session
         self._close_if_reordered()
         self.refresh()

@@ -8,6 +8,7 @@ from itertools import zip_longest
 from typing import Final
 
 from logcluster.broker.queues import waiting
+from logcluster.broker.queues.budget import loaded_size_bytes
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.environment import Environment, Router
 from logcluster.broker.queues.group_queues import GroupQueues, Taken
@@ -19,6 +20,7 @@ from logcluster.broker.queues.topic_groups import TopicGroups
 from logcluster.broker.queues.transactions import QueueTransactions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
+from logcluster.broker.requests.pools import Pools
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import refuse_named_queue
@@ -47,6 +49,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler, TaskScope
 
+GROUP_SIZE_BYTES: Final = 3_000
 DELETION_MS: Final = 60_000
 """How long the coordinators may take to delete the state of a queue in all partitions."""
 
@@ -80,6 +83,7 @@ class LocalQueues:
         may_be_fenced: Callable[[], bool] = lambda: False,
         was_paused: Callable[[], bool] = lambda: False,
         may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
+        pools: Pools | None = None,
         turns: LoopBudget | None = None,
         on_fault: FaultHandler | None = None,
     ) -> None:
@@ -99,6 +103,7 @@ class LocalQueues:
             letters=letters,
             image=image,
             idle_ms_max=idle_ms_max,
+            pools=pools or Pools(clock),
             may_be_fenced=may_be_fenced,
             was_paused=was_paused,
             may_be_replaced=may_be_replaced,
@@ -177,6 +182,26 @@ class LocalQueues:
             )
         group.use()
         return group
+
+    def _admit(self, name: str, user: str, leaderships: Sequence[Leadership]) -> GroupQueues:
+        """As `group`, for a user who needs these partitions. Raises `LimitExceeded` if they cannot be loaded."""
+        missing = [one.replica for one in leaderships if self.loaded(name, one) is None]
+        size_bytes = sum([loaded_size_bytes(name, replica) for replica in missing])
+        known = self._groups.get(name)
+        group_bytes = GROUP_SIZE_BYTES if known is None and (size_bytes or not missing) else 0
+        owner = (known.consumer if known else "") or user
+        self._environment.pools["queue_workers"].check(owner, group_bytes + size_bytes)
+        group = self.group(name)
+        group.consumer = owner
+        group.account.add(owner, group_bytes)
+        return group
+
+    def _group_for(self, name: str, user: str, leadership: Leadership) -> GroupQueues:
+        """As `_admit`, but quick for a loaded queue. The broker's own requests have no user, and are not refused."""
+        known = self._groups.get(name)
+        if not user or (known and known.consumer and leadership.replica.topic_id_partition in known.queues):
+            return self.group(name)
+        return self._admit(name, user, (leadership,))
 
     def _forget(self, group: GroupQueues) -> None:
         if self._groups.get(group.group) is group:
@@ -320,7 +345,9 @@ class LocalQueues:
             return True
         return group in await self.groups_of(leadership, timeout_ms=timeout_ms) and not leadership.is_over
 
-    async def reset(self, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int) -> None:
+    async def reset(
+        self, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int, user: str = ""
+    ) -> None:
         """Restart a group's queue in a partition at an offset; returns when that is stored.
 
         Raises:
@@ -332,7 +359,7 @@ class LocalQueues:
             raise InvalidRequest(f"the start offset of a queue must not be negative, got {start_offset}")
         leadership = self.leadership(item)
         self.check_state_available(group, leadership)
-        queue = self.group(group).reset(leadership, start_offset)
+        queue = self._group_for(group, user, leadership).reset(leadership, start_offset)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.keep()
 
@@ -383,11 +410,11 @@ class LocalQueues:
         """
         return await waiting.purge(self.open(group, item), self._environment, timeout_ms=timeout_ms)
 
-    def open(self, group: str, item: NamesPartition) -> QueuePartitionDriver:
+    def open(self, group: str, item: NamesPartition, user: str = "") -> QueuePartitionDriver:
         """Return a group's queue in a partition, and create it if it is missing. Raises as `leadership` does."""
         leadership = self.leadership(item)
         self._image().check_feature_level(QUEUES_LEVEL, "queues")
-        return self.group(group).open(leadership)
+        return self._group_for(group, user, leadership).open(leadership)
 
     # -- workers -------------------------------------------------------------------------------------------------
 
@@ -409,7 +436,8 @@ class LocalQueues:
             raise LeaderNotAvailable("the queue is being deleted", topic=request.group, partition=0)
         # What else it may have held is deleted.
         held = {key: ranges for key, ranges in request.held.items() if key.topic_id in topic_ids}
-        return self.group(request.group).open_session(replace(request, held=held), caller)
+        group = self._admit(request.group, caller.principal, self.led(request.topics))
+        return group.open_session(replace(request, held=held), caller)
 
     async def acquire(
         self,
@@ -452,6 +480,8 @@ class LocalQueues:
         settlements: Sequence[Settlement],
         notify: Notify,
         transaction: TransactionIdentity | None = None,
+        *,
+        user: str = "",
     ) -> int:
         """Say how deliveries of one partition ended; returns the epoch of the leader that is told.
 
@@ -465,7 +495,7 @@ class LocalQueues:
             LogClusterError: as `QueuePartitionDriver.settle`.
         """
         leadership = self.leadership(item)
-        found = self.group(group)
+        found = self._group_for(group, user, leadership)
         queue = found.open(leadership)
         if transaction is None:
             queue.settle(session_id, settlements, notify)

@@ -15,6 +15,10 @@ class Limit(Protocol):
     failure: LogClusterError | None
     """Why the backlog cannot be measured at present."""
 
+    @property
+    def size_bytes(self) -> int:
+        """The memory in use."""
+
     def on_change(self) -> None:
         """Records were committed, or the queue has changed."""
 

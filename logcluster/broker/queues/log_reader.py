@@ -31,14 +31,17 @@ from logcluster.broker.queues.unread_delays import UnreadDelays
 from logcluster.broker.queues.window import WINDOW_SIZE_BYTES_MAX, HeldBatch, Portion, RecordWindow
 from logcluster.broker.replication.reads import remote_source
 from logcluster.broker.replication.replica import Replica
+from logcluster.core.queues.memory import Pressure
 from logcluster.core.queues.priorities import Priorities
 from logcluster.core.queues.queue_partition import QueuePartitionState
+from logcluster.core.queues.read_ahead import THROTTLED_COUNT
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, OffsetOutOfRange
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.model.probes import probe
 from logcluster.record.compression import Compression
+from logcluster.record.header import read_header
 from logcluster.record.priority import may_have_priority
-from logcluster.record.queue_records import cut_batch
+from logcluster.record.queue_records import cut_batch, join_records
 from logcluster.runtime.event_log import get_logger
 
 log = get_logger("queues")
@@ -61,6 +64,7 @@ class LogReader:
 
     Attributes:
         core: set when the queue state is loaded.
+        charge: updates the core's memory pressure. It is set with `core`.
         failure: why reading ahead currently fails.
         is_reading: `on_records` will be called again.
         is_waiting_for_store: the next records to deliver are being loaded from the object store.
@@ -79,6 +83,7 @@ class LogReader:
         self._replica = replica
         self._environment = environment
         self._on_records = on_records
+        self.charge: Callable[[QueuePartitionState], None] = _nothing
         self.failure: LogClusterError | None = None
         self._redelivery_failure: tuple[LogClusterError, int] | None = None
         self.is_reading = self.is_waiting_for_store = False
@@ -98,7 +103,7 @@ class LogReader:
         self.delays = UnreadDelays(self._replica)
         self._expiry.end()
         self.core = self.failure = self.store_failure = self._redelivery_failure = None
-        self._on_records = _nothing
+        self._on_records = self.charge = _nothing
 
     def follow_log(self) -> None:
         """Forget the records that have been deleted or compacted away, and their bodies."""
@@ -282,14 +287,18 @@ class LogReader:
             if core.priorities is not None and not await self._scan_read(core, core.priorities, batch):
                 return
             begin = bisect_left(cut.offsets, core.read_offset)
-            parked_count = core.parked.count
+            parked_count, end, next_offset, delays = core.parked.count, None, cut.header.next_offset, cut.delays
             expiries, graced = self._expiry.of_unread(cut, core)
+            if len(cut.offsets) > begin + THROTTLED_COUNT and self._is_short_of_memory(core):
+                next_offset = cut.offsets[end := begin + THROTTLED_COUNT]
+                expiries = [item for item in expiries if item[0] < next_offset]
+                delays = [item for item in delays if item[0] < next_offset]
             core.add(
-                cut.offsets[begin:],
-                cut.key_hashes[begin:],
-                next_offset=cut.header.next_offset,
+                cut.offsets[begin:end],
+                cut.key_hashes[begin:end],
+                next_offset=next_offset,
                 expiries=expiries,
-                delays=cut.delays,
+                delays=delays,
                 wall_ms=self._environment.clock.now_ms() if cut.delays else 0,
             )
             batch.waiting_count -= core.parked.count - parked_count
@@ -297,9 +306,15 @@ class LogReader:
                 self.window.add(batch)
             core.expire_after_delivery(graced)
             self._on_records()
+            if end is not None:
+                return  # the next read begins with the rest of this batch
         if not self._is_over and core.read_offset < read.next_offset:
             core.add((), (), next_offset=read.next_offset)
             self._on_records()
+
+    def _is_short_of_memory(self, core: QueuePartitionState) -> bool:
+        self.charge(core)  # many queues may have begun to read at once
+        return core.pressure >= Pressure.SHORT
 
     async def _scan_read(self, core: QueuePartitionState, priorities: Priorities, batch: HeldBatch) -> bool:
         """Scan a batch that the queue is about to read. Return False if the queue must not read it now."""
@@ -416,13 +431,17 @@ class LogReader:
         """
         portions: list[Portion] = []
         gone: list[int] = []
-        clock = self._environment.clock
+        clock, size_bytes = self._environment.clock, 0
         deadline_ms = clock.monotonic_ms() + STORE_WAIT_MS
         with suppress(TimeoutError, *STORE_ERRORS):
             while offsets:
+                found: list[Portion] = []
                 is_remote = remote_source(self._replica, offsets[0]) is not None
                 async with asyncio.timeout((deadline_ms - clock.monotonic_ms()) / 1000 if is_remote else None):
-                    offsets = await self._read_again(offsets, portions, gone)
+                    offsets = await self._read_again(offsets, found, gone)
+                # Records that become due together may each be in a large batch of their own.
+                portions += found if size_bytes < WINDOW_SIZE_BYTES_MAX else map(_detached, found)
+                size_bytes += sum([portion.batch.size_bytes for portion in found])
         return portions, gone, offsets
 
     async def _wait_for_store(self, offsets: list[int]) -> None:
@@ -543,11 +562,20 @@ class LogReader:
         return offsets[count:]
 
 
+def _detached(portion: Portion) -> Portion:
+    """Copy a portion without the other records of its batch. Its generation keeps it out of the window."""
+    cut, offsets = portion.batch.cut, portion.offsets
+    if len(data := join_records(cut, offsets)) >= len(portion.batch.data):
+        return portion
+    header = read_header(data)
+    return Portion(HeldBatch(StoredBatch(header, data, -2), cut_batch(data, header)), offsets)
+
+
 def _first_run_length(offsets: Sequence[int]) -> int:
     """The number of offsets from the first of these to the last one before a long gap."""
     last = next((one for one, following in pairwise(offsets) if following - one > GAP_LENGTH_MAX), offsets[-1])
     return last - offsets[0] + 1
 
 
-def _nothing() -> None:
+def _nothing(*_: object) -> None:
     """The callback of a reader whose queue is over."""

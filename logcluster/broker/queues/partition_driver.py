@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.cluster_clock import is_certain
+from logcluster.broker.queues.budget import QueueBudget
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.events import QueueEvents
@@ -50,6 +51,8 @@ RETURN_MS: Final = 1_000
 COMMIT_PAUSE_MS: Final = 5
 TIMER_MS_MAX: Final = 60_000
 """A correction of the cluster time can bring a deadline forward."""
+CHARGED_EVERY_COUNT: Final = 64
+"""The pool is updated whenever this many offsets have been read or scanned, and every second."""
 EARLY_MAX: Final = 10_000
 """Calls that wait until a queue is loaded, or has read their records."""
 
@@ -62,6 +65,7 @@ class QueuePartitionDriver:
     Args:
         session_ids: returns the sessions that are currently open.
         credit: returns how many records the workers are waiting for.
+        consumer: see `QueueBudget`.
         on_available: called when records may be available.
         on_over: called once when the driver ends. The leadership may continue.
         reset_offset: discard the stored state and start here, or at the nearest offset that the log has.
@@ -75,7 +79,7 @@ class QueuePartitionDriver:
         held_back: set by the stall check: the offset of the oldest open transaction, and when it was first seen.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the callbacks of its group
         self,
         group: str,
         leadership: Leadership,
@@ -85,6 +89,7 @@ class QueuePartitionDriver:
         order: QueueOrder,
         session_ids: Callable[[], Iterable[str]],
         credit: Callable[[], int],
+        consumer: Callable[[], str],
         on_available: Callable[[QueuePartitionDriver], None],
         on_over: Callable[[QueuePartitionDriver], None],
         reset_offset: int | None = None,
@@ -102,6 +107,8 @@ class QueuePartitionDriver:
         self.pin: tuple[str, str] | None = None
         self.held_back: tuple[int, int] | None = None
         self.credit = credit
+        self.budget = QueueBudget(group, replica, environment, consumer)
+        self._charged_position = 0
         self.changed = Signal()
         self._environment = environment
         self._policy = policy
@@ -174,9 +181,10 @@ class QueuePartitionDriver:
             idle_ms_max=environment.idle_ms_max,
         )
         self._allow_parking(core)
+        self._charge(core)
         self._expiry.resume(core)
         self._follow_time(core)
-        self.reader.core = core
+        self.reader.core, self.reader.charge = core, self._charge
         self.reader.require_scan()
         self._writer = StateWriter(
             core,
@@ -238,6 +246,7 @@ class QueuePartitionDriver:
             return
         self.is_over = True
         self._timer.cancel()
+        self.budget.close()
         if not self._loaded.done():
             self._loaded.set_exception(self._refusal())
             self._loaded.exception()  # there may be nobody who waits
@@ -280,6 +289,11 @@ class QueuePartitionDriver:
         self.end(error)
 
     def _on_records(self) -> None:
+        if (core := self.core) is not None:
+            position = core.read_offset + (0 if core.priorities is None else core.priorities.scan_offset)
+            if abs(position - self._charged_position) >= CHARGED_EVERY_COUNT:
+                self._charged_position = position
+                self._charge(core)
         self._settle_early()  # first, so that the records are not handed out in between
         self._touch()
 
@@ -337,8 +351,14 @@ class QueuePartitionDriver:
             self._copier.retry_postponed()
         if (core := self.core) is not None:
             self._allow_parking(core)
-            if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count:
+            if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count or core.pressure:
                 self._touch()
+            self._charge(core)
+            self.budget.check(core, 0 if self.limit is None else self.limit.size_bytes)
+
+    def _charge(self, core: QueuePartitionState) -> None:
+        indexes_bytes = self.reader.gaps.size_bytes + self.reader.delays.size_bytes
+        self.budget.charge(core, indexes_bytes + (0 if self.limit is None else self.limit.size_bytes))
 
     def _allow_parking(self, core: QueuePartitionState) -> None:
         core.parking.is_enabled |= self._environment.image().feature_level >= PARKING_LEVEL
@@ -372,6 +392,7 @@ class QueuePartitionDriver:
                 kept.update(dict.fromkeys(range(first_offset, last_offset + 1)))
                 core.claim(session_id, first_offset, last_offset, delivery_count, now_ms)
             core.keep_only(session_id, kept, now_ms, self._environment.clock.now_ms())
+            self._charge(core)
         self._touch()
 
     def release_all(self, session_id: str) -> None:

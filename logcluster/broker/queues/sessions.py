@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from logcluster.broker.requests.pools import Pools
 from logcluster.model.caller import Caller
 from logcluster.model.errors import GroupMaxSizeReached, InconsistentQueueOrder, QueueSessionNotFound
 from logcluster.model.ids import TopicIdPartition
@@ -19,6 +20,9 @@ from logcluster.model.probes import probe
 from logcluster.model.queues import QueueOrder, QueueStall
 
 GRACE_MS: Final = 1_000
+SESSION_SIZE_BYTES: Final = 1_500
+ENTRY_SIZE_BYTES: Final = 120
+"""Each topic, partition and held range of a session."""
 
 
 class HeldRange(NamedTuple):
@@ -100,7 +104,18 @@ class QueueSession:
         is_lost: it has ended because its worker did not come back.
     """
 
-    __slots__ = ("caller", "connection", "grace", "held", "is_lost", "least", "served_ms", "session_id", "topics")
+    __slots__ = (
+        "caller",
+        "connection",
+        "grace",
+        "held",
+        "is_lost",
+        "least",
+        "served_ms",
+        "session_id",
+        "size_bytes",
+        "topics",
+    )
 
     def __init__(self, session_id: str, caller: Caller, topics: tuple[str, ...]) -> None:
         self.session_id = session_id
@@ -111,6 +126,7 @@ class QueueSession:
         self.held: dict[TopicIdPartition, Sequence[HeldRange]] = {}
         self.served_ms = -DEADLINE_MS_MAX
         self.least = 1
+        self.size_bytes = 0
         self.is_lost = False
 
 
@@ -127,7 +143,10 @@ class GroupSessions:
         version: grows whenever the state must be sent again.
     """
 
-    def __init__(self, *, on_end: Callable[[QueueSession], None], metadata_offset: Callable[[], int]) -> None:
+    def __init__(
+        self, *, pools: Pools, on_end: Callable[[QueueSession], None], metadata_offset: Callable[[], int]
+    ) -> None:
+        self._pools, self._pool = pools, pools["queue_workers"]
         self._on_end = on_end
         self.metadata_offset = metadata_offset
         self.by_id: dict[str, QueueSession] = {}
@@ -142,17 +161,21 @@ class GroupSessions:
         """Whether a session is for one of these topics."""
         return bool(topics) and any(not topics.isdisjoint(session.topics) for session in self.by_id.values())
 
-    def open(self, request: OpenSession, caller: Caller) -> Connection:
+    def open(self, request: OpenSession, caller: Caller, partition_count: int) -> Connection:
         """Begin a session, or go on with it over another stream.
 
         Raises:
-            GroupMaxSizeReached, InconsistentQueueOrder: nothing has changed.
+            GroupMaxSizeReached, InconsistentQueueOrder, LimitExceeded: nothing has changed.
         """
+        session = self.by_id.get(request.session_id)
+        size_bytes = 0 if caller.is_node else _size_bytes(request, session, partition_count)
+        is_own = session is not None and session.caller.principal == caller.principal
+        self._pool.check(caller.principal, size_bytes - (session.size_bytes if session and is_own else 0))
         if request.order != self.order:
             self._change_order(request)
-        session = self.by_id.get(request.session_id)
         if session is None:
             if len(self.by_id) >= QUEUE_SESSIONS_MAX:
+                self._pools.report("queue_sessions", caller.principal)
                 raise GroupMaxSizeReached(
                     f"group {request.group!r} has reached the limit of {QUEUE_SESSIONS_MAX} workers",
                     hint="use fewer workers, each with a higher concurrency",
@@ -161,7 +184,9 @@ class GroupSessions:
             session = self.by_id[request.session_id] = QueueSession(request.session_id, caller, request.topics)
         else:
             probe("queue.session.came_back")
+            self._charge(session, 0)
             session.caller, session.topics = caller, request.topics
+        self._charge(session, size_bytes)
         self.order = request.order
         session.held.update(request.held)
         if session.grace is not None:
@@ -171,6 +196,10 @@ class GroupSessions:
         if before is not None:
             before.look_again()
         return session.connection
+
+    def _charge(self, session: QueueSession, size_bytes: int) -> None:
+        self._pool.add(session.caller.principal, size_bytes - session.size_bytes)
+        session.size_bytes = size_bytes
 
     def _change_order(self, request: OpenSession) -> None:
         """Only whoever is connected has a say: the others are ended."""
@@ -211,6 +240,7 @@ class GroupSessions:
         if self.by_id.get(session.session_id) is not session:
             return
         del self.by_id[session.session_id]
+        self._charge(session, 0)
         connection, session.connection = session.connection, None
         if connection is not None:
             connection.look_again()
@@ -238,8 +268,15 @@ class GroupSessions:
         """The broker ends: so does every stream."""
         sessions, self.by_id = self.by_id, {}
         for session in sessions.values():
+            self._charge(session, 0)
             connection, session.connection = session.connection, None
             if connection is not None:
                 connection.look_again()
             if session.grace is not None:
                 session.grace.cancel()
+
+
+def _size_bytes(request: OpenSession, session: QueueSession | None, partition_count: int) -> int:
+    held = request.held if session is None else {**session.held, **request.held}
+    entry_count = len(request.topics) + partition_count + len(held) + sum(map(len, held.values()))
+    return SESSION_SIZE_BYTES + ENTRY_SIZE_BYTES * entry_count + sum(map(len, request.topics))

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from typing import Final
 
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.core.queues.read_ahead import KEPT_COUNT_MAX
 from logcluster.model.errors import LogClusterError
 from logcluster.model.queues import QueueStall
 from logcluster.runtime.event_log import get_logger
@@ -55,10 +54,13 @@ def _find_limit(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, str, str
         return "blocked", message, _decide_hint(queue)
     if core.is_at_retry_limit:
         message = (
-            f"no new records are delivered: the limit of {KEPT_COUNT_MAX:,} records waiting for a delay or a retry, "
+            "no new records are delivered: the limit for records waiting for a delay or a retry, "
             "for an earlier record with their key, or to be dead-lettered is reached"
         )
         return "retry-limit", message, f"delivery resumes when some of them finish; {_decide_hint(queue)}"
+    if core.is_throttled:
+        message = "no new records are delivered: the queue's owner has reached its share of the memory for queues"
+        return "memory-limit", message, "settle the records in flight, or raise pools.queue_records_bytes_max"
     if core.is_at_in_flight_limit(now_ms):
         count = core.policy.in_flight_count_max
         message = (

@@ -29,6 +29,10 @@ class UnreadDelays:
         self._scanned_offset = 0
         self._is_scanning = False
 
+    @property
+    def size_bytes(self) -> int:
+        return 16 * len(self._offsets)
+
     async def scan(self, from_offset: int, disk: DiskExecutor) -> None:
         """Look for further delays from an offset on. Raises as `read_log` does. Cancellation: atomic."""
         if self._is_scanning:

@@ -10,6 +10,7 @@ from typing import Final
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.open_transactions import await_transactions
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.core.queues.memory import Pressure
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.waiting import RecordCounts
 from logcluster.model.errors import LeaderNotAvailable, RequestTimedOut
@@ -86,7 +87,8 @@ async def _survey(
 ) -> tuple[QueuePartitionState, int]:
     """Return the queue as `_find_head` does, and the number of its unread offsets that have no record."""
     core = await queue.require_core(timeout_ms=timeout_ms)
-    await queue.reader.gaps.scan(core.waiting.unknown_offset, environment.disk)
+    if core.pressure < Pressure.SHORT:
+        await queue.reader.gaps.scan(core.waiting.unknown_offset, environment.disk)
     if queue.limit is not None:
         await queue.limit.settle()
     core = await _find_head(queue, environment, timeout_ms)

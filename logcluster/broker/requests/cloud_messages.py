@@ -68,7 +68,9 @@ class CloudMessageRequests:
             for message, message_id in zip(messages, ids, strict=True)
         ]
         throttle_ms = self.quotas.produced(caller, sum(map(_size_of, records))) if self.quotas.is_on else 0
-        sent = await (self._send_once(queue, records) if attributes.is_fifo else self._publish(queue, records, ids))
+        sent = await (
+            self._send_once(caller, queue, records) if attributes.is_fifo else self._publish(queue, records, ids)
+        )
         if throttle_ms:
             await self.quotas.hold(throttle_ms, None)
         return sent
@@ -88,8 +90,12 @@ class CloudMessageRequests:
             for confirmation, message_id in zip(confirmations, ids, strict=True)
         ]
 
-    async def _send_once(self, queue: CloudQueue, records: Sequence[Message]) -> list[SentMessage | LogClusterError]:
-        stored = await _unless_deleted(queue, self.leases.append_once(queue.topic, queue.topic_id, 0, records))
+    async def _send_once(
+        self, caller: Caller, queue: CloudQueue, records: Sequence[Message]
+    ) -> list[SentMessage | LogClusterError]:
+        stored = await _unless_deleted(
+            queue, self.leases.append_once(queue.topic, queue.topic_id, 0, records, caller.principal)
+        )
         return [
             SentMessage(uuid_of(Origin(queue.topic, offset, timestamp_ms).digest()), offset)
             for offset, timestamp_ms, _ in stored
@@ -164,11 +170,11 @@ class CloudMessageRequests:
     def _readable(self, caller: Caller, queue: CloudQueue) -> LeasedQueue:
         self.access.check(caller, Operation.READ_TOPIC, queue.topic)
         self.access.check(caller, Operation.READ_GROUP, queue.topic)
-        return _leased(queue)
+        return _leased(queue, caller.principal)
 
 
-def _leased(queue: CloudQueue) -> LeasedQueue:
-    return LeasedQueue(queue.topic, queue.topic, queue.topic_id)
+def _leased(queue: CloudQueue, user: str = "") -> LeasedQueue:
+    return LeasedQueue(queue.topic, queue.topic, queue.topic_id, user)
 
 
 def _deleted(queue: CloudQueue) -> QueueNotFound:

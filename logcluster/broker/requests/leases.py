@@ -113,14 +113,16 @@ class LeaseRequests:
         messages = [_message(item, header_filter) for item in request.records]
         if not messages:
             return []
-        stored = await self._leases.append_once(topic.name, topic.topic_id, request.partition, messages)
+        stored = await self._leases.append_once(
+            topic.name, topic.topic_id, request.partition, messages, caller.principal
+        )
         await self._quotas.hold(self._quotas.produced(caller, request.ByteSize()), time_remaining_s())
         return stored
 
     def _queue(self, caller: Caller, group: str, topic: str) -> LeasedQueue:
         self._check_reader(caller, group, topic)
         check_group_id(group)
-        return LeasedQueue(group, topic, self._topic(topic).topic_id)
+        return LeasedQueue(group, topic, self._topic(topic).topic_id, caller.principal)
 
     def _check_reader(self, caller: Caller, group: str, topic: str) -> None:
         self._access.check(caller, Operation.READ_GROUP, group)

@@ -265,7 +265,7 @@ class QueueRequests:
         self._access.check(caller, Operation.READ_GROUP, group)
         self._access.check(caller, Operation.READ_TOPIC, item.topic)
         with audited(caller, "reset_queue", group, partition=f"{item.topic}-{item.partition}", offset=start_offset):
-            await self._queues.reset(group, item, start_offset, timeout_ms=timeout_ms)
+            await self._queues.reset(group, item, start_offset, timeout_ms=timeout_ms, user=caller.principal)
 
     async def locate_states(
         self, caller: Caller, queues: Iterable[QueuePartitionKey]
@@ -437,7 +437,9 @@ class QueueWorker:
             raise _too_many_held()
         if self._transaction is not None and any(settlement.kind != "accept" for settlement in settlements):
             raise InvalidRequest("in a transaction, records can only be accepted")
-        return self._queues.settle(self.group, self.session_id, item, settlements, notify, self._transaction)
+        return self._queues.settle(
+            self.group, self.session_id, item, settlements, notify, self._transaction, user=self.caller.principal
+        )
 
     def end_session(self) -> None:
         """End the session; the records that it still has are returned."""

@@ -10,6 +10,7 @@ import heapq
 from collections.abc import Collection, Container, Iterable, Sequence
 from typing import Final
 
+from logcluster.core.queues.shrinking import shrink
 from logcluster.model.invariants import InvariantViolation
 
 _LOCKS_MIN: Final = 256
@@ -108,6 +109,10 @@ class AcquisitionLocks:
             self._locks_max = max(_LOCKS_MIN, 2 * len(locks))
         self._lock_count += 1
         heapq.heappush(locks, (lock.deadline_ms, self._lock_count, lock))
+
+    def shrink(self) -> None:
+        shrink(self.held, self.claims)
+        self._locks = sorted([entry for entry in self._locks if entry[2].open_count])
 
     def shorten_leases(self, duration_ms: int) -> None:
         """Let every lease end so much earlier."""

@@ -23,6 +23,7 @@ from logcluster.core.queues.pages import Row
 from logcluster.core.queues.parked import ParkedRecords
 from logcluster.core.queues.priority_index import PriorityIndex
 from logcluster.core.queues.ready import ReadyRecords
+from logcluster.core.queues.shrinking import shrink
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.queues import LeaseTerm, QueuePolicy, QueueProgress, QueueRecordState
@@ -229,6 +230,15 @@ class Backlog:
     def has_passed(self, expires_at_ms: int, wall_ms: int) -> bool:
         """Whether an expiry time is over. 0 means none."""
         return 0 < expires_at_ms <= wall_ms and expires_at_ms not in self.gap
+
+    @property
+    def resident_count(self) -> int:
+        """The number of unfinished records that are in memory and not parked."""
+        return self.window.open_count + len(self.delivery_states.kept) + len(self.ahead)
+
+    @property
+    def expiry_count(self) -> int:
+        return len(self._expiries)
 
     @property
     def has_expiries(self) -> bool:
@@ -557,6 +567,13 @@ class Backlog:
         self._finished_in_write, self._resting_in_write = [], set()
         self._is_holding, self._is_holding_in_write = self.is_holding_keys, False
         self.delivery_states.on_not_written()
+
+    def shrink(self) -> None:
+        shrink(self._expiries, self.pending_delays, self.priorities, self.leased_keys, self.ahead)
+        self.order.shrink()
+        self.delivery_states.shrink()
+        self._order_delays()
+        self._watch_expiries(())
 
     def check(self, held: Iterable[int]) -> None:
         """Raises `InvariantViolation` if a record is in another place than it should be, or in none."""

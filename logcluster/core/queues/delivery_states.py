@@ -13,6 +13,7 @@ from logcluster.core.queues.deliveries import Delivery
 from logcluster.core.queues.lease_runs import LeaseRuns
 from logcluster.core.queues.offset_set import OffsetSet
 from logcluster.core.queues.pages import Row
+from logcluster.core.queues.shrinking import shrink
 from logcluster.model.limits import QUEUE_PARTITION_TRACEBACKS_BYTES_MAX
 from logcluster.model.queues import EndReason, LeaseTerm, QueueRecordState
 from logcluster.model.transactions import TransactionIdentity
@@ -133,12 +134,12 @@ class DeliveryStates:
         offsets: the keys of `kept`, for ordered access.
     """
 
-    __slots__ = ("_changed", "_removed", "_runs", "_stored", "_traceback_bytes", "_writing", "kept", "offsets")
+    __slots__ = ("_changed", "_removed", "_runs", "_stored", "_writing", "kept", "offsets", "traceback_bytes")
 
     def __init__(self, states: Iterable[QueueRecordState]) -> None:
         self.kept = {state.offset: DeliveryHistory.load(state) for state in states}
         self.offsets = OffsetSet(self.kept)
-        self._traceback_bytes = sum(len(history.traceback.encode()) for history in self.kept.values())
+        self.traceback_bytes = sum(len(history.traceback.encode()) for history in self.kept.values())
         self._stored = set(self.kept)
         """What may be in the store."""
         self._changed: set[int] = set()
@@ -195,11 +196,11 @@ class DeliveryStates:
 
     def set_traceback(self, history: DeliveryHistory, traceback: str) -> None:
         """Replace the traceback of a kept record. It is omitted while too many wait for their dead letters."""
-        self._traceback_bytes -= len(history.traceback.encode())
+        self.traceback_bytes -= len(history.traceback.encode())
         size_bytes = len(traceback.encode())
-        if self._traceback_bytes + size_bytes > QUEUE_PARTITION_TRACEBACKS_BYTES_MAX:
+        if self.traceback_bytes + size_bytes > QUEUE_PARTITION_TRACEBACKS_BYTES_MAX:
             traceback, size_bytes = "", 0
-        self._traceback_bytes += size_bytes
+        self.traceback_bytes += size_bytes
         history.traceback = traceback
         self._changed.add(history.offset)
 
@@ -222,11 +223,15 @@ class DeliveryStates:
         self._runs.discard(offsets)
         for offset in offsets:
             if (history := self.kept.pop(offset, None)) is not None:
-                self._traceback_bytes -= len(history.traceback.encode())
+                self.traceback_bytes -= len(history.traceback.encode())
                 self.offsets.discard(offset)
                 self._changed.discard(offset)
                 if offset in self._stored:
                     self._removed.add(offset)
+
+    def shrink(self) -> None:
+        shrink(self.kept, self._stored)
+        self._runs.shrink()
 
     def take_changes(self) -> StateChanges:
         """Take what the next write must contain."""
@@ -240,6 +245,7 @@ class DeliveryStates:
 
     def on_written(self) -> None:
         self._stored -= self._writing[1]
+        self._writing = set(), set()
 
     def on_not_written(self) -> None:
         """Write it next time, as far as it still holds."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from logcluster.core.queues.shrinking import shrink
 from logcluster.model.invariants import InvariantViolation
 
 
@@ -114,6 +115,9 @@ class KeyOrder:
             else:
                 del last[key]
         return turns
+
+    def shrink(self) -> None:
+        shrink(self._keys, self._last, self._next, self._gone, self.waiting)
 
     def check(self) -> None:
         """Raises `InvariantViolation` if the chains are not whole."""

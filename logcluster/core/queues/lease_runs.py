@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
+from logcluster.core.queues.shrinking import shrink
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.queues import LeaseTerm, QueueProgress, QueueRecordState
 
@@ -50,6 +51,9 @@ class LeaseRuns:
         for offset in offsets if first_of else ():
             if (first := first_of.pop(offset, None)) is not None:
                 self._shrunk[first] = None
+
+    def shrink(self) -> None:
+        shrink(self._first_of, self._runs)
 
     def take(self) -> tuple[bytes, list[int]]:
         """Return the runs for a write, and the records that no longer fit and must be stored individually."""

@@ -2,43 +2,67 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from hashlib import blake2b
 from typing import Final
 
-_OFFSET_BITS: Final = 64
+ID_SIZE_BYTES: Final = 31
+_DIGEST_BYTES: Final = 12
+_ENTRY_BYTES: Final = 24
+"""A digest, then a timestamp and an offset."""
+_OFFSET_BITS: Final = 48
+_BUCKET_COUNT: Final = 4_096
+_BUCKET_SIZE_BYTES: Final = 130
+_PLACE_BYTES: Final = 3
+"""The numbers of a user and of a bucket."""
+_USERS_MAX: Final = 2 ** (8 * _PLACE_BYTES) // _BUCKET_COUNT
 MARK_INTERVAL_MS: Final = 1_000
 
 
 def digest_of(message_id: bytes) -> bytes:
-    """Return the form in which an ID is remembered. Its size is fixed, and collisions cannot be constructed."""
-    return blake2b(message_id, digest_size=16).digest()
+    """Return the form in which an ID is remembered. Its size is fixed, and no ID can be made to match another."""
+    return blake2b(message_id, digest_size=_DIGEST_BYTES).digest()
 
 
 class MessageIds:
-    """The offset and timestamp of each ID's record, in the order of the log. An entry takes about 150 bytes."""
+    """The offset and timestamp of each ID's record, in a hash table of packed entries."""
 
-    __slots__ = ("_marks", "_order", "_stored")
+    __slots__ = ("_buckets", "_counts", "_marks", "_order", "_users")
 
     def __init__(self) -> None:
-        self._stored: dict[bytes, int] = {}
-        self._order: deque[bytes] = deque()
+        self._buckets: dict[int, bytearray] = {}
+        self._order = bytearray()
+        """The place of each ID, in the order of the log. The oldest ID is the first in its bucket."""
+        self._users: dict[str, int] = {}
+        self._counts: Counter[int] = Counter()
         self._marks: deque[tuple[int, int]] = deque()
         """Monotonic times, each with an offset below which all records were appended by then."""
 
     def __len__(self) -> int:
-        return len(self._stored)
+        return len(self._order) // _PLACE_BYTES
+
+    def sizes(self) -> dict[str, int]:
+        """The memory that the IDs of each user take."""
+        return {user: self.size_of(user) for user in self._users}
+
+    def size_of(self, user: str) -> int:
+        count = self._counts[self._users.get(user, -1)]
+        return count * ID_SIZE_BYTES + min(count, _BUCKET_COUNT) * _BUCKET_SIZE_BYTES
 
     def find(self, digest: bytes) -> tuple[int, int] | None:
         """Return the offset and timestamp of an ID's record, if it is remembered."""
-        packed = self._stored.get(digest)
-        return None if packed is None else (packed & (2**_OFFSET_BITS - 1), packed >> _OFFSET_BITS)
+        bucket = self._buckets.get(hash(digest) % _BUCKET_COUNT)
+        return None if bucket is None or (index := bucket.rfind(digest)) < 0 else _entry_at(bucket, index)
 
-    def add(self, digest: bytes, offset: int, timestamp_ms: int) -> None:
-        """Remember a record. It replaces an earlier one with the same ID."""
-        if digest not in self._stored:
-            self._order.append(digest)
-        self._stored[digest] = timestamp_ms << _OFFSET_BITS | offset
+    def add(self, digest: bytes, offset: int, timestamp_ms: int, user: str) -> None:
+        """Remember a record. It hides an earlier one with the same ID."""
+        if user not in self._users and len(self._users) < _USERS_MAX:
+            self._users[user] = len(self._users)
+        number, owner = hash(digest) % _BUCKET_COUNT, self._users.get(user, 0)
+        entry = digest + (timestamp_ms << _OFFSET_BITS | offset).to_bytes(_ENTRY_BYTES - _DIGEST_BYTES)
+        self._buckets.setdefault(number, bytearray()).extend(entry)
+        self._order += (owner * _BUCKET_COUNT + number).to_bytes(_PLACE_BYTES)
+        self._counts[owner] += 1
 
     def mark(self, end_offset: int, now_ms: int) -> None:
         """Note that the records below an offset exist at this monotonic time. Their timestamps may be ahead."""
@@ -49,13 +73,22 @@ class MessageIds:
 
     def forget_older(self, age_ms: int, now_ms: int, wall_ms: int) -> None:
         """Forget the oldest IDs, up to the first one that has not reached this age by its timestamp or its mark."""
-        order, stored, marks, old_offset = self._order, self._stored, self._marks, 0
+        order, marks, old_offset = self._order, self._marks, 0
         while marks and marks[0][0] < now_ms - age_ms:
             old_offset = marks.popleft()[1]
         while order:
-            timestamp_ms, offset = divmod(stored[order[0]], 1 << _OFFSET_BITS)
+            owner, number = divmod(int.from_bytes(order[:_PLACE_BYTES]), _BUCKET_COUNT)
+            offset, timestamp_ms = _entry_at(bucket := self._buckets[number], 0)
             if timestamp_ms >= wall_ms - age_ms and offset >= old_offset:
                 break
-            del stored[order.popleft()]
+            del order[:_PLACE_BYTES], bucket[:_ENTRY_BYTES]
+            self._counts[owner] -= 1
+            if not bucket:
+                del self._buckets[number]
         if not order:
-            self._stored = {}  # a dictionary never shrinks
+            self._buckets, self._users = {}, {}  # a dictionary never shrinks
+
+
+def _entry_at(bucket: bytearray, index: int) -> tuple[int, int]:
+    packed = int.from_bytes(bucket[index + _DIGEST_BYTES : index + _ENTRY_BYTES])
+    return packed & (2**_OFFSET_BITS - 1), packed >> _OFFSET_BITS

@@ -13,11 +13,11 @@ from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.ended_records import EndedRecords
 from logcluster.core.queues.pages import Row
-from logcluster.core.queues.read_ahead import ReadAhead
+from logcluster.core.queues.read_ahead import THROTTLED_COUNT, ReadAhead
 
 RESIDENT_COUNT_MAX: Final = 1_000
 """This many delayed records stay in memory, and this many behind one record with their key."""
-RESIDENT_COUNT_MIN: Final = 16
+RESIDENT_COUNT_MIN: Final = 10
 """The same when memory is short."""
 RECALLED_COUNT_MAX: Final = 256
 """No more records are recalled while this many wait for a worker."""
@@ -82,7 +82,7 @@ class Parking:
     def sweep(self, wall_ms: int) -> bool:
         """Park retries and the records behind a stuck one, and return whether there were any. Call it every second."""
         backlog, count_max = self._backlog, self._resident_count_max
-        if not self.is_enabled:
+        if not self.is_enabled or not (backlog.delayed or backlog.order.waiting or backlog.parked.count):
             return False
         chosen: list[int] = []
         if len(backlog.delayed) + len(backlog.pending_delays) > count_max:
@@ -92,9 +92,11 @@ class Parking:
         earlier_heads, self._heads = self._heads, set()
         if len(backlog.order.waiting) > count_max:
             kept, held = backlog.delivery_states.kept, self._locks.held
-            self._heads = {one for one in backlog.order.heads(kept) if one in held or not backlog.is_ready(one)}
+            self._heads = {
+                one for one in backlog.order.heads((*kept, *held)) if one in held or not backlog.is_ready(one)
+            }
             # The records of a key that makes progress are cheaper to deliver from the read-ahead.
-            for head in sorted(self._heads if self._read_ahead.is_full else self._heads & earlier_heads):
+            for head in sorted(self._heads if self._read_ahead.is_short_of_memory else self._heads & earlier_heads):
                 self._choose(head, count_max, chosen)
         backlog.park(chosen)
         backlog.parked.compact()
@@ -127,6 +129,8 @@ class Parking:
 
     def _has_room(self) -> bool:
         backlog, held = self._backlog, self._locks.held
+        if self._read_ahead.is_throttled and len(backlog.delivery_states.kept) >= THROTTLED_COUNT:
+            return False
         if len(self._recalled) >= RECALLED_COUNT_MAX:
             kept, delayed = backlog.delivery_states.kept, backlog.delayed
             self._recalled = [

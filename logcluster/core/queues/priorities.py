@@ -14,8 +14,9 @@ from typing import Final
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, offsets_within
 from logcluster.core.queues.backlog import Backlog
+from logcluster.core.queues.memory import Pressure
 from logcluster.core.queues.priority_index import PriorityIndex
-from logcluster.core.queues.read_ahead import KEPT_COUNT_MAX
+from logcluster.core.queues.read_ahead import KEPT_COUNT_MAX, THROTTLED_COUNT
 from logcluster.core.queues.ready import ReadyRecords
 from logcluster.model.finished_offsets import TakenAhead
 
@@ -23,6 +24,8 @@ LOOK_AHEAD_COUNT: Final = 1_000_000
 """Priorities apply among at least this many offsets from the read offset on."""
 SCAN_STEP_COUNT: Final = 50_000
 """A full index grows again only by this many offsets at once, so that no batch is scanned many times."""
+FRUGAL_LOOK_AHEAD_COUNT: Final = 2_000
+"""Replaces both under memory pressure."""
 EXPIRED_AT_ONCE_MAX: Final = 2_000
 _STALE_MIN: Final = 1_024
 
@@ -122,6 +125,7 @@ class Priorities:
         self._locks = locks
         self.level_max = level_max
         self.due_offset = 0
+        self.pressure = Pressure.NONE
         self.has_more_expired = False
         self._looks_ahead = level_max > 0 and not is_ordered
         self._index = backlog.index = PriorityIndex(backlog.window, level_max if self._looks_ahead else 0, stored)
@@ -158,12 +162,12 @@ class Priorities:
 
     def scan_end(self, end_offset: int) -> int:
         """The offset up to which the log should be scanned now."""
-        limit = self._backlog.window.read_offset + LOOK_AHEAD_COUNT
+        limit = self._backlog.window.read_offset + (FRUGAL_LOOK_AHEAD_COUNT if self.pressure else LOOK_AHEAD_COUNT)
         if self._unranked:
             return self._unranked.stop
         if not self._looks_ahead or self._index.scan_offset >= limit:
             return min(end_offset, self._index.unresolved_offset)
-        return min(end_offset, limit + SCAN_STEP_COUNT)
+        return min(end_offset, limit + (FRUGAL_LOOK_AHEAD_COUNT if self.pressure else SCAN_STEP_COUNT))
 
     @property
     def is_ranking(self) -> bool:
@@ -248,6 +252,7 @@ class Priorities:
         """The number of unread records that can be taken now."""
         self._index.follow()
         is_full = len(self._backlog.delivery_states.kept) >= KEPT_COUNT_MAX
+        is_full |= self.pressure >= Pressure.SHORT and len(self._locks.held) >= THROTTLED_COUNT
         return 0 if is_full else sum(self._index.waiting.values())
 
     def count_ahead(self, first_offset: int, last_offset: int) -> int:

@@ -61,6 +61,10 @@ class PriorityIndex:
         return max(self._base + len(self._priorities), self._window.read_offset)
 
     @property
+    def size_bytes(self) -> int:
+        return 3 * len(self._priorities) + 8 * len(self._expiries or ())
+
+    @property
     def unresolved_offset(self) -> int:
         """The scan must reach this offset to find all records that a former leader took; 0 if it has."""
         return self._stored_end if self._stored_end > self.scan_offset else 0

@@ -26,9 +26,10 @@ from logcluster.core.queues.description import describe_queue, describe_record
 from logcluster.core.queues.ended_records import Decision, EndedRecords
 from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
 from logcluster.core.queues.leases import Lease, Leases
+from logcluster.core.queues.memory import Pressure, records_size_bytes, texts_size_bytes
 from logcluster.core.queues.parking import Parking
 from logcluster.core.queues.priorities import priorities_for
-from logcluster.core.queues.read_ahead import ReadAhead
+from logcluster.core.queues.read_ahead import THROTTLED_COUNT, ReadAhead
 from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
 from logcluster.core.queues.relayed import LOCK_DURATION_MS, RelayedRecords
 from logcluster.core.queues.retry import delay_after_failure
@@ -54,6 +55,8 @@ SETTLED_AT_ONCE_MAX: Final = 100_000
 ROUTING_AHEAD_MAX: Final = 10_000
 """A queue without workers reads no further while this many records wait to be addressed."""
 REASON_LENGTH_MAX: Final = 1_000
+SHORT_REASON_LENGTH_MAX: Final = 100
+"""For a record that will be retried, while memory is short."""
 DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
 
 _NOTHING: Final = Acquired([], [])
@@ -270,6 +273,42 @@ class QueuePartitionState:
         """Finish records that compaction has removed; `forget_deleted` finishes those that a worker still holds."""
         self._deleted_in_use = self.ended.drop_deleted(sorted({*self._deleted_in_use, *offsets}))
 
+    # Memory.
+
+    @property
+    def size_bytes(self) -> int:
+        return records_size_bytes(self._backlog, self._locks)
+
+    def shrink(self) -> None:
+        """Free the memory that finished records have left behind."""
+        self._backlog.shrink()
+        self._locks.shrink()
+
+    def texts_size_bytes(self) -> int:
+        return texts_size_bytes(self._backlog)
+
+    @property
+    def pressure(self) -> Pressure:
+        return self._read_ahead.pressure
+
+    def set_pressure(self, pressure: Pressure) -> None:
+        self._read_ahead.pressure = pressure
+        if self.priorities is not None:
+            self.priorities.pressure = pressure
+
+    @property
+    def is_throttled(self) -> bool:
+        """Whether no record is available, and the owner's share has no room for further ones."""
+        has_more = self.read_offset < self.end_offset or self.parked.count > 0
+        return has_more and self._read_ahead.is_throttled and not len(self._backlog.ready)
+
+    @property
+    def is_blocked_by_waiting(self) -> bool:
+        """Whether records that no worker can take would keep a new record from being delivered."""
+        is_stopped = self._read_ahead.is_full or self._read_ahead.is_throttled
+        backlog = self._backlog
+        return is_stopped and not len(backlog.ready) and 2 * len(self._locks.held) <= backlog.resident_count
+
     # Sessions.
 
     def open_session(self, session_id: str) -> None:
@@ -297,6 +336,8 @@ class QueuePartitionState:
         session = locks.open(session_id)
         end = min(last_offset + 1, self.end_offset, first_offset + SETTLED_AT_ONCE_MAX)
         free_count = self._free_count()
+        if self.pressure is Pressure.EXHAUSTED:
+            free_count = min(free_count, THROTTLED_COUNT - len(locks.claims))
         given: list[int] = []
         unread: list[int] = []
         for offset in range(max(first_offset, 0), end):
@@ -424,8 +465,8 @@ class QueuePartitionState:
 
     @property
     def has_in_flight_room(self) -> bool:
-        """Whether the in-flight limit allows another delivery."""
-        return self._free_count() > 0
+        """Whether the in-flight limit and the owner's memory allow another delivery."""
+        return self._free_count() > 0 and not (self.is_throttled and len(self._locks.held) >= THROTTLED_COUNT)
 
     def _take(self, count: int, wall_ms: int) -> list[int]:
         priorities = self.priorities
@@ -616,7 +657,8 @@ class QueuePartitionState:
         history.lost_count += is_lost
         self._counts.lost += is_lost
         self._counts.failed += not is_lost
-        history.last_reason = (reason or error)[:REASON_LENGTH_MAX]
+        length_max = SHORT_REASON_LENGTH_MAX if self.pressure >= Pressure.SHORT else REASON_LENGTH_MAX
+        history.last_reason = (reason or error)[:length_max]
         outcome = delay_after_failure(self._policy, history.failure_count, error, self._random)
         if isinstance(outcome, str) or self._backlog.has_passed(history.expires_at_ms, wall_ms):
             history.last_reason = _final_reason(error, reason)

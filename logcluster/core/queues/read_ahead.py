@@ -8,6 +8,7 @@ from typing import Final
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.backlog import WINDOW_LENGTH_MAX, Backlog
+from logcluster.core.queues.memory import Pressure
 from logcluster.model.limits import KIB, MIB
 
 SLOW_MS: Final = 250
@@ -16,6 +17,10 @@ KEPT_COUNT_MAX: Final = 100_000
 """So many records can be kept one by one; then no new ones are taken."""
 PARKED_SIZE_BYTES_MAX: Final = 48 * MIB
 """The same for the memory of parked records."""
+PARKED_SIZE_BYTES_MIN: Final = 32 * KIB
+"""Replaces that limit when the owner's memory is exhausted."""
+THROTTLED_COUNT: Final = 100
+"""A queue may have this many records in memory, however much its owner holds."""
 OPEN_COUNT_MIN: Final = 1_000
 """Of records in the window, however few may be in flight: others may wait for one with their key."""
 LENGTH_FACTOR: Final = 10
@@ -56,11 +61,13 @@ class ReadAhead:
         "_start_since_ms",
         "active_ms",
         "open_count_max",
+        "pressure",
     )
 
     def __init__(self, backlog: Backlog, locks: AcquisitionLocks, in_flight_count_max: int) -> None:
         self._backlog = backlog
         self._locks = locks
+        self.pressure = Pressure.NONE
         self.set_in_flight_count_max(in_flight_count_max)
         self._start_offset = -1
         self._start_since_ms = 0
@@ -82,11 +89,20 @@ class ReadAhead:
     def is_full(self) -> bool:
         """Whether the queue can set no more records aside."""
         parked = self._backlog.parked
-        return self.has_many_tracked or (parked.count > 0 and parked.size_bytes >= PARKED_SIZE_BYTES_MAX)
+        if parked.count:
+            is_exhausted = self.pressure is Pressure.EXHAUSTED
+            if parked.size_bytes >= (PARKED_SIZE_BYTES_MIN if is_exhausted else PARKED_SIZE_BYTES_MAX):
+                return True
+        return self.has_many_tracked
 
     @property
     def is_short_of_memory(self) -> bool:
-        return self.has_many_tracked
+        return self.pressure >= Pressure.SHORT or self.has_many_tracked
+
+    @property
+    def is_throttled(self) -> bool:
+        """Whether the owner's share has no room for more records of this queue."""
+        return self.pressure >= Pressure.SHORT and self._backlog.resident_count >= THROTTLED_COUNT
 
     @property
     def has_many_tracked(self) -> bool:
@@ -113,6 +129,8 @@ class ReadAhead:
         """How many more records to read."""
         window = self._backlog.window
         if window.length >= WINDOW_LENGTH_MAX or self.is_full:
+            return 0
+        if self.pressure and (self.is_throttled or min(len(self._backlog.ready), window.open_count) >= SPARE_COUNT_MIN):
             return 0
         return max(0, self.open_count_max - window.open_count)
 

@@ -231,9 +231,8 @@ async def test_a_message_id_is_forgotten_when_its_window_ends(scene):
     assert [(one.offset, one.is_duplicate) for one in results] == [(0, False), (0, True), (1, False)]
 
 
-@pytest.mark.parametrize("limit", ["PARTITION_IDS_MAX", "BROKER_IDS_MAX"])
-def test_new_message_ids_are_refused_at_their_limit(monkeypatch, limit):
-    monkeypatch.setattr(deduplication, limit, 2)
+def test_new_message_ids_are_refused_at_their_limit(monkeypatch):
+    monkeypatch.setattr(deduplication, "PARTITION_IDS_MAX", 2)
 
     async def run(scene):
         queue = await scene.create("q.fifo", is_content_deduplicated=True)

@@ -69,6 +69,10 @@ class LengthLimit:
         """The queue's state, while this limit is in force."""
         return self._queue.core if self._queue.limit is self else None
 
+    @property
+    def size_bytes(self) -> int:
+        return 16 * len(self._sizes or ())
+
     def measure(self) -> Measured | None:
         """The ready records, as far as they have been measured. None until the tracked records are measured."""
         core = self._core

@@ -44,7 +44,17 @@ class Supervisor:
         deletion: None while no record has been seen, or if finished records are kept.
     """
 
-    __slots__ = ("_finished_offset", "_host", "_is_over", "_queue", "config", "deletion", "leadership", "must_load")
+    __slots__ = (
+        "_admission",
+        "_finished_offset",
+        "_host",
+        "_is_over",
+        "_queue",
+        "config",
+        "deletion",
+        "leadership",
+        "must_load",
+    )
 
     def __init__(self, leadership: Leadership, host: SupervisorHost) -> None:
         replica = leadership.replica
@@ -58,8 +68,9 @@ class Supervisor:
         """The queue has no ready record below this offset."""
         self._is_over = False
         leadership.machines.append(self)
+        self._admission: Admission | None = None
         if config.rejects_overflow:
-            leadership.guard = Admission(replica, self._limits, measure=self._measure, load=self.load)
+            leadership.guard = self._admission = Admission(replica, self._limits, measure=self._measure, load=self.load)
         if (queue := host.queues.loaded(config.queue_group, leadership)) is not None:
             self.on_open(queue)
             queue.look_again()
@@ -84,7 +95,7 @@ class Supervisor:
         self._is_over = True
         if self in self.leadership.machines:
             self.leadership.machines.remove(self)
-        self.leadership.guard = None
+        self.leadership.guard = self._admission = None
         if self.deletion is not None:
             self.deletion.end()
         if self._queue is not None and self._queue.limit is not None:
@@ -129,6 +140,8 @@ class Supervisor:
             self.deletion = FinishedDeletion(queues, self.leadership, self._host.on_deleted, self._host.unheld_offset)
         if queue is not None and queue.is_over:
             queue = self._queue = None
+        if not self._is_over:
+            self.leadership.guard = queue.budget if queue and queue.budget.reached_limit else self._admission
         if queue is not None and queue.core is not None:
             if self.must_load:
                 queues.keep_awake(self.config.queue_group)
@@ -136,7 +149,7 @@ class Supervisor:
             is_empty = not queue.core.describe().depth
             self._finished_offset = replica.last_stable_offset if is_empty else 0
             has_rules = self.config.has_queue_limit or self.config.queue_message_ttl_ms is not None
-            self.must_load = queue.has_pending_work or (has_rules and not is_empty)
+            self.must_load = queue.has_pending_work or bool(queue.budget.reached_limit) or (has_rules and not is_empty)
         elif queue is not None:
             self.must_load = True
             queues.keep_awake(self.config.queue_group)

@@ -56,7 +56,9 @@ class Leaders:
     async def release(self, queue: Any, receipts: list[str]) -> None:
         self.released = receipts
 
-    async def append_once(self, topic: str, topic_id: bytes, partition: int, messages: list[Any]) -> list[StoredOnce]:
+    async def append_once(
+        self, topic: str, topic_id: bytes, partition: int, messages: list[Any], user: str
+    ) -> list[StoredOnce]:
         self.appends.append(len(messages))
         if any(message.value == b"bad" for message in messages):
             raise errors.InvalidRecord("it is bad")

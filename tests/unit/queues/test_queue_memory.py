@@ -1,0 +1,108 @@
+"""The memory that queues and message IDs are charged for is close to what they take."""
+
+import gc
+import random
+import tracemalloc
+from contextlib import contextmanager
+
+import pytest
+from support.core.queue_bench import Bench
+
+from logcluster.core.queues import message_ids
+from logcluster.core.queues.memory import Pressure, pressure_on
+from logcluster.core.queues.message_ids import MessageIds, digest_of
+from logcluster.core.rights.pools import Pool
+
+COUNT = 4_000
+
+
+@contextmanager
+def close_to(estimate):
+    tracemalloc.start()
+    try:
+        yield
+        assert 0.6 < estimate() / tracemalloc.get_traced_memory()[0] < 1.6
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("order", ["none", "key"])
+@pytest.mark.parametrize("state", ["read", "leased", "delayed"])
+def test_the_size_of_records(order, state):
+    core = Bench([], order=order).queue
+    with close_to(lambda: core.size_bytes):
+        for first in range(0, COUNT, 10):
+            offsets = range(first, first + 10)
+            core.add(
+                offsets,
+                offsets if order == "key" else [None] * 10,
+                next_offset=offsets.stop,
+                expiries=[(offset, 10**12 + offset) for offset in offsets],
+                delays=[(offset, 10**9 + offset, 0) for offset in offsets if state == "delayed"],
+            )
+            if state == "leased":
+                core.lease(10, 1_000, 0, 0, 1)
+            if core.take_change():
+                core.on_written()
+
+
+def test_finished_records_leave_no_memory_behind():
+    bench = Bench(list(range(COUNT)), expiries=[(offset, 10**12) for offset in range(COUNT)])
+    core = bench.queue
+    tracemalloc.start()
+    try:
+        bench.read()
+        core.leases.delete([lease[:2] for lease in core.lease(COUNT, 1_000, 0, 0, 1)], "never")
+        bench.write()
+        core.shrink()
+        gc.collect()  # empties the interpreter's free lists
+        assert tracemalloc.get_traced_memory()[0] < 10 * COUNT
+    finally:
+        tracemalloc.stop()
+
+
+def test_pressure_falls_only_on_the_user_who_holds_much():
+    pool, levels = Pool("pool", 1_000), []
+    for size in (250, 100, 150, 200):
+        pool.add("a", size)
+        levels.append(pressure_on(pool, "a"))
+    assert (levels, pressure_on(pool, "b")) == (list(Pressure), Pressure.NONE)
+
+
+def test_an_exhausted_queue_parks_no_more():
+    core = Bench([], order="none").queue
+    core.parking.is_enabled = True
+    core.set_pressure(Pressure.SHORT)
+    offsets = range(0, 50_000, 500)
+    core.add(offsets, [None] * 100, next_offset=50_000, delays=[(offset, 10**9, 0) for offset in offsets])
+    assert core.room()
+    core.set_pressure(Pressure.EXHAUSTED)
+    assert not core.room()
+
+
+def test_priorities_are_scanned_less_far_under_pressure():
+    core = Bench([], order="none", priority_max=3).queue
+    assert core.priorities.scan_end(10**9) > 1_000_000
+    core.set_pressure(Pressure.FRUGAL)
+    assert core.priorities.scan_end(10**9) == 4_000
+
+
+def test_the_size_of_message_ids():
+    ids = MessageIds()
+    with close_to(lambda: ids.size_of("a")):
+        for offset in range(10_000):
+            ids.add(digest_of(b"%d" % offset), offset, 10**12, "a")
+
+
+def test_message_ids_behave_like_a_list(monkeypatch):
+    monkeypatch.setattr(message_ids, "_BUCKET_COUNT", 4)
+    draw, ids, model = random.Random(1), MessageIds(), []
+    for step in range(1_000):
+        digest = digest_of(b"%d" % draw.randrange(40))
+        assert ids.find(digest) == {entry[0]: entry[1:3] for entry in model}.get(digest)
+        model.append((digest, 2**40 + step, step, draw.choice("ab")))
+        ids.add(*model[-1])
+        ids.forget_older(age_ms := draw.randrange(100), 0, step + 1)
+        model = [entry for entry in model if entry[2] > step - age_ms]
+        assert len(ids) == len(model)
+        assert {user for user, size in ids.sizes().items() if size} == {entry[3] for entry in model}
