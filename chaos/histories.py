@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from logcluster.check.checker import check
+from logcluster.check.exemptions import TOLERATED, without_topics
 from logcluster.check.history import (
     Event,
     HistoryFormatError,
@@ -26,8 +27,6 @@ from logcluster.check.report import Report
 
 KILLED: Final = "the client process ended before the outcome was known"
 INCIDENTS: Final = frozenset({"crash", "internal_error", "undrained", "wrong_totals"})
-TOLERATED: Final = frozenset({"stale-list-offsets"})
-"""A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
 LOSSES: Final = frozenset({"lost-write", "unseen", "lost-on-node"})
 """What a run beyond the promised faults may find: data may be gone; what is served is never wrong."""
 
@@ -146,32 +145,6 @@ def missing_rights(events: Iterable[Event]) -> list[Event]:
         if event.error and any(word in event.error.lower() for word in ("authoriz", "access_refused")):
             found.setdefault(event.client, event)
     return list(found.values())
-
-
-def without_topics(events: Iterable[Event], topics: Collection[str]) -> list[Event]:
-    """The history as if these topics had not been there: after some faults nothing is promised of some topics.
-
-    Indexes stay, so that events still name one another.
-    """
-    if not topics:
-        return list(events)
-    kept: list[Event] = []
-    for event in events:
-        value = event.value
-        if event.f == "send":
-            if not _is_of(value[0], topics):
-                kept.append(event)
-        elif isinstance(value, dict) and any(_is_of(key, topics) for key in value):
-            kept.append(replace(event, value={key: part for key, part in value.items() if not _is_of(key, topics)}))
-        elif isinstance(value, list) and any(_is_of(key, topics) for key in value):
-            kept.append(replace(event, value=[key for key in value if not _is_of(key, topics)]))
-        else:
-            kept.append(event)
-    return kept
-
-
-def _is_of(key: Any, topics: Collection[str]) -> bool:
-    return isinstance(key, str) and key.rpartition("-")[0] in topics
 
 
 def check_history(

@@ -12,11 +12,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from chaos.workloads.recording import HistoryWriter, Voice
-from chaos.workloads.records import key_of
+from chaos.workloads.recording import HistoryWriter
 from logcluster.check.build import sends_of, txn_sends
 from logcluster.check.history import Event
 from logcluster.client.client import Client
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Voice
 
 _WRITES: Final = frozenset({"send", "txn"})
 _PROGRESS: Final = frozenset({"commit", "settle"})

@@ -7,14 +7,16 @@ done. Shared topics, those of the options, are only looked at, unless options al
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, ClassVar, Final
 
 import msgspec
 
-from chaos.workloads.records import key_of
 from chaos.workloads.worker import Count, Options, Positive, TopicSpec, Worker
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
+from logcluster.workloads.administering import change, delete_records, elect_leaders, list_ends
+from logcluster.workloads.producing import send
 
 SEGMENT_MS_CHOICES: Final = (100, 1_000, 10_000, 3_600_000)
 WRITTEN_PARTITIONS_MAX: Final = 20
@@ -92,17 +94,6 @@ class AdminWorker(Worker):
                 (name,) = self.rng.choices(list(actions), weights=weights)
                 await actions[name](client)
 
-    async def _do(self, f: str, value: Any, call: Awaitable[Any]) -> Any:
-        """One call whose result is not part of the history; None when it did not succeed."""
-        operation = self._voice.invoke(f, value)
-        try:
-            result = await call
-        except LogClusterError as error:
-            self._voice.failed(operation, error)
-            return None
-        self._voice.ok(operation, value)
-        return result or True
-
     def _pick(self, topics: dict[str, int]) -> str | None:
         return self.rng.choice(list(topics)) if topics else None
 
@@ -119,34 +110,23 @@ class AdminWorker(Worker):
         call = client.admin.create_topic(
             name, partitions=spec.partitions, replication_factor=spec.replication_factor, config=spec.config
         )
-        if await self._do("create_topic", value, call) is not None:
+        if await change(self._voice, "create_topic", value, call) is not None:
             self._own[name] = spec.partitions
             await self._write(client, name)
 
     async def _write(self, client: Client, topic: str) -> None:
         """A record into each partition, the first ones if there are many: the topic is one."""
         records = [self.records.make() for _ in range(min(self._own[topic], WRITTEN_PARTITIONS_MAX))]
-        meta: dict[str, Any] = {"acks": "all", "idempotent": True}
-        sends = [
-            self._voice.invoke("send", [key_of(topic, partition), None, record.value], **meta)
-            for partition, record in enumerate(records)
-        ]
         async with client.producer(delivery_timeout_ms=self.options.request_timeout_ms) as producer:
-            for partition, (record, send) in enumerate(zip(records, sends, strict=True)):
-                try:
-                    acked = await producer.send(
-                        topic, record.payload, record.key, record.headers, partition, record.timestamp_ms
-                    )
-                except LogClusterError as error:
-                    self._voice.failed(send, error)
-                else:
-                    self._voice.ok(send, [key_of(topic, partition), acked.offset, record.value])
+            for partition, record in enumerate(records):
+                with suppress(LogClusterError):
+                    await send(self._voice, producer, record, topic, partition)
 
     async def _delete_topic(self, client: Client) -> None:
         topic = self._pick(self._own)
         if topic is not None:
             del self._own[topic]
-            await self._do("delete_topic", topic, client.admin.delete_topic(topic))
+            await change(self._voice, "delete_topic", topic, client.admin.delete_topic(topic))
 
     async def _create_partitions(self, client: Client) -> None:
         await self._grow(client, self._own)
@@ -160,46 +140,32 @@ class AdminWorker(Worker):
             return
         count = topics[topic] + 1
         call = client.admin.create_partitions(topic, count)
-        if await self._do("create_partitions", {"topic": topic, "partitions": count}, call) is not None:
+        if await change(self._voice, "create_partitions", {"topic": topic, "partitions": count}, call) is not None:
             topics[topic] = count
 
     async def _alter_topic(self, client: Client) -> None:
         topic = self._pick(self._own)
         if topic is not None:
             config = {"segment.ms": str(self.rng.choice(SEGMENT_MS_CHOICES))}
-            await self._do("alter_topic", {"topic": topic, "config": config}, client.admin.alter_topic(topic, config))
+            await change(
+                self._voice, "alter_topic", {"topic": topic, "config": config}, client.admin.alter_topic(topic, config)
+            )
 
     async def _list_topics(self, client: Client) -> None:
-        operation = self._voice.invoke("list_topics", None)
-        try:
+        with suppress(LogClusterError), self._voice.attempt("list_topics", None) as operation:
             found = await client.admin.list_topics()
-        except LogClusterError as error:
-            self._voice.refused(operation, error)
-        else:
             self._voice.ok(operation, {name: len(facts.partitions) for name, facts in found.items()})
 
     async def _list_offsets(self, client: Client) -> None:
         await self._ends(client, self._pick(self._shared))
 
     async def _ends(self, client: Client, topic: str | None) -> list[int]:
-        if topic is None:
-            return []
-        keys = {key_of(topic, partition): None for partition in range(self._shared[topic])}
-        operation = self._voice.invoke("list_offsets", keys, spec="latest")
-        try:
-            ends = await client.admin.list_offsets(topic, "latest")
-        except LogClusterError as error:
-            self._voice.refused(operation, error)
-            return []
-        self._voice.ok(operation, {key_of(topic, partition): end for partition, end in enumerate(ends)})
-        return ends
+        return [] if topic is None else await list_ends(self._voice, client, topic, self._shared[topic])
 
     async def _elect_leaders(self, client: Client) -> None:
         topic = self._pick(self._shared)
         if topic is not None:
-            names = [(topic, partition) for partition in range(self._shared[topic])]
-            value = {"keys": [key_of(*name) for name in names]}
-            await self._do("elect_leaders", value, client.admin.elect_leaders(names))
+            await elect_leaders(self._voice, client, topic, self._shared[topic])
 
     async def _delete_records(self, client: Client) -> None:
         topic = self._pick({name: count for name, count in self._shared.items() if name in self.options.trimmed_topics})
@@ -208,8 +174,4 @@ class AdminWorker(Worker):
         if topic is not None and choices:
             partition = self.rng.choice(choices)
             offset = self.rng.randrange(1, ends[partition])
-            await self._do(
-                "delete_records",
-                {key_of(topic, partition): offset},
-                client.admin.delete_records({(topic, partition): offset}),
-            )
+            await delete_records(self._voice, client, topic, partition, offset)

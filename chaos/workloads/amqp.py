@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from chaos.workloads.recording import Operation, Voice
 from chaos.workloads.worker import Count, Options, Worker
 from logcluster.client.client import Client
 from logcluster.devcluster.layout import NodePorts
+from logcluster.workloads.voice import Operation, Voice
 
 PREFIX: Final = "chaos."
 TOPIC_PREFIX: Final = f"amqp.{PREFIX}"

@@ -9,9 +9,9 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Final
 
 from chaos.workloads.amqp import DEAD_QUEUE, PREFIX, WORK_QUEUES, AmqpOptions, AmqpWorker
-from chaos.workloads.recording import Voice
 from chaos.workloads.worker import Positive
 from logcluster.client.client import Client
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from chaos.foreign.pika_session import PikaSession

@@ -1,8 +1,6 @@
 """`append`: produces records in bursts at a given rate, using every producer method.
 
-A record's `send` is written in the same instant in which the client takes the record, before the loop can send anything
-of it, because only then is the partition known that the client chose. Each producer has a voice of its own, so that the
-order of its pipelined sends can be judged; bulk calls have one each, because they run beside it.
+Each producer has a voice of its own, so that the order of its pipelined sends can be checked.
 """
 
 from __future__ import annotations
@@ -13,19 +11,16 @@ from typing import Annotated, Any, ClassVar, Final, Literal
 
 import msgspec
 
-from chaos.workloads.recording import Operation, Voice
-from chaos.workloads.records import OutgoingRecord, key_of
 from chaos.workloads.worker import Count, Options, Positive, Probability, Worker
 from logcluster.client.client import Client
-from logcluster.client.futures import RecordFuture
 from logcluster.client.producer import Producer
-from logcluster.client.records import RecordAck, RecordsLost
-from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
+from logcluster.workloads.producing import PendingSend, can_choose_partition, send_many, send_nowait, settle
+from logcluster.workloads.records import OutgoingRecord
+from logcluster.workloads.voice import Voice
 
 COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 BUFFER_PAUSE_MS: Final = 10
-Sent = tuple[Operation, RecordFuture]
 
 
 class AppendOptions(Options, frozen=True, kw_only=True):
@@ -136,7 +131,7 @@ class AppendWorker(Worker):
         if self.rng.random() < self.options.bulk_probability:
             scope.spawn(self._send_many(line.producer, topic, self._name(counts[topic]), count, meta), name="bulk")
             return
-        by_key: dict[str, list[Sent]] = {}
+        by_key: dict[str, list[PendingSend]] = {}
         for _ in range(count):
             sent = self._send(line, topic, counts[topic], meta)
             if sent is not None:
@@ -157,36 +152,22 @@ class AppendWorker(Worker):
         """A partition, to be named to the client."""
         return self.rng.choice(self.options.partitions or range(partition_count))
 
-    def _send(self, line: _Line, topic: str, partition_count: int, meta: dict[str, Any]) -> Sent | None:
+    def _send(self, line: _Line, topic: str, partition_count: int, meta: dict[str, Any]) -> PendingSend | None:
         """Give one record to the client and write down where it goes; None when the client did not take it."""
         record = self._make_record()
         # A producer that does not know the topic yet chooses only when nobody can see where.
         is_named = (
             self.options.partitions is not None
-            or topic not in line.producer._routes
+            or not can_choose_partition(line.producer, topic)
             or self.rng.random() < self.options.named_probability
         )
         partition = self._name(partition_count) if is_named else None
-        try:
-            future = line.producer.send_nowait(
-                topic, record.payload, record.key, record.headers, partition, record.timestamp_ms
-            )
-        except LogClusterError as error:
-            value = [key_of(topic, partition or 0), None, record.value]
-            line.voice.failed(line.voice.invoke("send", value, is_flushed=False, **meta), error)
-            return None
-        key = key_of(topic, future._batch.partition if partition is None else partition)
-        return line.voice.invoke("send", [key, None, record.value], is_flushed=False, **meta), future
+        return send_nowait(line.voice, line.producer, record, topic, partition, **meta)
 
-    async def _settle(self, voice: Voice, sent: list[Sent]) -> None:
+    async def _settle(self, voice: Voice, sent: list[PendingSend]) -> None:
         """Wait for records of one partition, which are acknowledged in their order."""
         for operation, future in sent:
-            try:
-                acked = await future
-            except LogClusterError as error:
-                voice.failed(operation, error)
-            else:
-                _note_ack(voice, operation, acked)
+            await settle(voice, operation, future)
 
     async def _send_many(
         self, producer: Producer, topic: str, partition: int, count: int, meta: dict[str, Any]
@@ -195,26 +176,5 @@ class AppendWorker(Worker):
         sizes = [self.rng.randint(options.size_bytes_min, options.size_bytes_max) for _ in range(count)]
         records = [self.records.make_plain(size_bytes) for size_bytes in sizes]
         voice = self.voice()
-        key = key_of(topic, partition)
-        operations = [voice.invoke("send", [key, None, value], is_flushed=False, **meta) for value, _ in records]
-        self.writer.flush()
-        outcomes: list[RecordAck | LogClusterError] = []
-        try:
-            outcomes += await producer.send_many(topic, [payload for _, payload in records], partition=partition)
-        except RecordsLost as error:
-            outcomes = list(error.outcomes) or [error] * count
-        except LogClusterError as error:
-            for operation in operations:
-                voice.failed(operation, error, is_doubtful=True)
-        for operation, outcome in zip(operations, outcomes, strict=False):
-            if isinstance(outcome, LogClusterError):
-                voice.failed(operation, outcome)
-            else:
-                _note_ack(voice, operation, outcome)
+        await send_many(voice, producer, records, topic, partition, **meta)
         self.release(voice)
-
-
-def _note_ack(voice: Voice, operation: Operation, acked: RecordAck) -> None:
-    """The acknowledgement says where the record is; with acks none nobody knows."""
-    offset = acked.offset if acked.offset >= 0 else None
-    voice.ok(operation, [key_of(acked.topic, acked.partition), offset, operation.value[2]])

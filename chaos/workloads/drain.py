@@ -13,19 +13,16 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from chaos.workloads.mqtt.devices import LOG_TOPIC as MQTT_TOPIC
-from chaos.workloads.recording import Operation, Voice
-from chaos.workloads.records import key_of, names_of, polled, positions_of
 from chaos.workloads.recurring import TOPIC as RECURRING_TOPIC
 from chaos.workloads.schemas import REGISTRY_TOPICS
 from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.client.client import Client
-from logcluster.client.consumer import Consumer
-from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.model.names import DEAD_LETTER_TOPICS
+from logcluster.workloads.consuming import drain
+from logcluster.workloads.records import key_of, names_of
+from logcluster.workloads.voice import Operation
 
-POLL_MS: Final = 200
-RECORDS_PER_POLL_MAX: Final = 1_000
 STUCK_MS: Final = 10_000
 OTHER_FORMATS: Final = (DEAD_LETTER_TOPICS, "amqp.", "sqs.")
 """Prefixes of topics that have their own checks: dead letters, which are copies, and AMQP and SQS queues."""
@@ -56,6 +53,7 @@ class DrainWorker(Worker):
         self._voice = self.voice()
         self._missing: dict[str, str] = {"everything": "not checked"}
         self._drain: Operation | None = None
+        self._progressed_ms = 0
 
     @property
     def options(self) -> DrainOptions:
@@ -67,7 +65,8 @@ class DrainWorker(Worker):
         if self._drain is None:
             self._drain = self._voice.invoke("drain", {})
         ends = await self._find_ends(client)
-        if ends and not await self._read(client, ends):
+        self._progressed_ms = self.clock.monotonic_ms()
+        if ends and not await drain(self._voice, client, ends, self._should_continue):
             return
         for topic in self.options.trimmed_topics:
             starts = await client.admin.list_offsets(topic, "earliest")
@@ -103,47 +102,8 @@ class DrainWorker(Worker):
             ends |= {key_of(topic, partition): end for partition, end in enumerate(found)}
         return ends | {key: max(end, ends.get(key, 0)) for key, end in self.options.ends.items()}
 
-    async def _read(self, client: Client, ends: dict[str, int]) -> bool:
-        """Whether everything was read."""
-        voice = self._voice
-        names = names_of(list(ends))
-        assign = voice.invoke("assign", dict.fromkeys(ends, "earliest"), drain=True)
-        try:
-            async with client.consumer(
-                *dict.fromkeys(topic for topic, _ in names),
-                partitions=names,
-                start="earliest",
-                isolation="read_committed",
-                max_wait_ms=POLL_MS,
-            ) as consumer:
-                voice.ok(assign, positions_of(consumer))
-                return await self._poll_until_past(consumer, voice, ends)
-        except LogClusterError as error:
-            voice.refused(assign, error)
-            raise
-
-    async def _poll_until_past(self, consumer: Consumer, voice: Voice, ends: dict[str, int]) -> bool:
-        stuck_at_ms = self.clock.monotonic_ms() + STUCK_MS
-        while not self._is_past(consumer, ends):
-            now_ms = self.clock.monotonic_ms()
-            if self.is_over or now_ms >= stuck_at_ms:
-                return False
-            poll = voice.invoke("poll", {}, drain=True)
-            try:
-                records = await consumer.read(RECORDS_PER_POLL_MAX, timeout_ms=POLL_MS)
-            except LogClusterError as error:
-                voice.refused(poll, error)
-                raise
-            voice.ok(poll, polled(records))
-            if records:
-                stuck_at_ms = now_ms + STUCK_MS
-        # Also partitions where nothing was have been drained.
-        voice.ok(voice.invoke("poll", {}, drain=True), {key: [] for key in ends})
-        return True
-
-    def _is_past(self, consumer: Consumer, ends: dict[str, int]) -> bool:
-        positions = positions_of(consumer)
-        self._missing = {
-            key: f"at {positions.get(key)} of {end}" for key, end in ends.items() if positions.get(key, -1) < end
-        }
-        return not self._missing
+    def _should_continue(self, missing: dict[str, str]) -> bool:
+        now_ms = self.clock.monotonic_ms()
+        if missing != self._missing:
+            self._missing, self._progressed_ms = missing, now_ms
+        return not self.is_over and now_ms - self._progressed_ms < STUCK_MS

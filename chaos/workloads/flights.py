@@ -16,12 +16,12 @@ from chaos.workloads.flight_records import (
     read_partition,
     source,
 )
-from chaos.workloads.records import key_of
 from chaos.workloads.transacting import End, Transacting
 from chaos.workloads.worker import Options, Positive
 from logcluster.check.payload import decode_or_mark, encode
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
+from logcluster.workloads.records import key_of
 
 TRANSACTIONAL_ID: Final = "flights"
 

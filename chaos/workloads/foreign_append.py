@@ -9,10 +9,10 @@ from typing import Any, ClassVar, Final, Literal
 
 from chaos.foreign.conversation import ForeignClient, ForeignError
 from chaos.workloads.foreign import ForeignOptions, ForeignWorker, as_text
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of
 from chaos.workloads.worker import Count, Options, Positive, Probability
 from logcluster.client.client import Client
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Voice
 
 META: Final[dict[str, Any]] = {"acks": "all", "idempotent": True}
 

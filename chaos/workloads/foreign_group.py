@@ -10,11 +10,12 @@ from typing import Any, ClassVar, Literal
 
 from chaos.foreign.conversation import ForeignClient, ForeignError
 from chaos.workloads.foreign import ForeignOptions, ForeignWorker, as_bytes
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of, polled
 from chaos.workloads.worker import Count, Options, Positive, Probability
 from logcluster.client.client import Client
 from logcluster.client.records import ConsumerRecord
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Voice
 
 
 class ForeignGroupOptions(ForeignOptions, frozen=True, kw_only=True):
@@ -91,7 +92,7 @@ class ForeignGroupWorker(ForeignWorker):
         for partition in told["moved"]:
             handled.pop(partition, None)
         records = [_record(topic, *record) for record in told["records"]]
-        voice.ok(poll, polled(records), rebalance=[key_of(topic, partition) for partition in told["moved"]])
+        voice.ok(poll, polled(voice, records), rebalance=[key_of(topic, partition) for partition in told["moved"]])
         return records
 
     async def _commit(

@@ -13,8 +13,6 @@ from typing import Annotated, Any, ClassVar, Literal
 import msgspec
 
 from chaos.workloads.group_recording import MemberRecorder
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import polled
 from chaos.workloads.worker import Count, Options, Positive, Probability, Worker
 from logcluster.client.client import Client
 from logcluster.client.group.consumer import GroupConsumer
@@ -22,6 +20,8 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import block_ms
 from logcluster.runtime.scope import TaskScope
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.voice import Voice
 
 
 class GroupOptions(Options, frozen=True, kw_only=True):
@@ -150,7 +150,7 @@ class GroupWorker(Worker):
         if error is not None:
             raise error
         records: list[ConsumerRecord] = task.result()
-        voice.ok(poll, polled(records))
+        voice.ok(poll, polled(voice, records))
         return records
 
     def _give_up_poll(self) -> None:

@@ -13,14 +13,14 @@ from collections.abc import Callable, Collection, Coroutine, Mapping
 from typing import Any
 
 from chaos.workloads.doubts import DoubtfulCalls
-from chaos.workloads.recording import Operation, Voice
-from chaos.workloads.records import key_of
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.commits import COMMIT_TIMEOUT_MS, Commits, Position
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.membership import LEAVE_EPOCH, AssignedPartition
 from logcluster.model.errors import LogClusterError, OffsetOutOfRange
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Operation, Voice
 
 
 def item_key(item: AssignedPartition) -> str:
@@ -139,9 +139,8 @@ class MemberRecorder:
             if state.position is not None:
                 self._marks.ok(resume, {item_key(item): state.position}, why="committed")
                 continue
-            self._starting[state] = Operation(
-                resume.invoked, resume.process, resume.f, resume.value, {**resume.meta, "why": "policy"}
-            )
+            resume.meta["why"] = "policy"
+            self._starting[state] = resume
 
     async def revoked(self, partitions: Collection[AssignedPartition]) -> None:
         """As `Assignment.revoked`; the coordinator is told afterwards."""

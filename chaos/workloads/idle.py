@@ -9,8 +9,6 @@ from __future__ import annotations
 from contextlib import AsyncExitStack
 from typing import Any, ClassVar, Final
 
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of
 from chaos.workloads.worker import Options, Positive, TopicSpec, Worker
 from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
@@ -18,6 +16,8 @@ from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope
+from logcluster.workloads.producing import send
+from logcluster.workloads.voice import Voice
 
 LOOK_MS: Final = 20
 
@@ -93,16 +93,10 @@ class IdleWorker(Worker):
 
     async def _write(self, producer: Producer, voice: Voice, name: TopicPartition) -> None:
         """Write a record, and wait until everybody has it."""
-        record, key = self.records.make(), key_of(*name)
-        send = voice.invoke("send", [key, None, record.value], acks="all", idempotent=True)
         try:
-            ack = await producer.send(
-                name.topic, record.payload, partition=name.partition, timestamp_ms=record.timestamp_ms
-            )
-        except LogClusterError as error:
-            voice.failed(send, error)
+            ack = await send(voice, producer, self.records.make(), *name)
+        except LogClusterError:
             return
-        voice.ok(send, [key, ack.offset, record.value])
         acked_ms = self.clock.monotonic_ms()
         while waiting := sum(positions[name] <= ack.offset for positions in self._next):
             if self.is_over:

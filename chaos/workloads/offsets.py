@@ -12,11 +12,11 @@ from typing import Annotated, Any, ClassVar, Final
 import msgspec
 
 from chaos.workloads.doubts import DoubtfulCalls
-from chaos.workloads.records import key_of
 from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
+from logcluster.workloads.records import key_of
 
 OFFSET_MAX: Final = 1 << 40
 

@@ -7,17 +7,18 @@ are left out, because they say nothing about the cluster.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Final
+from contextlib import suppress
+from typing import ClassVar, Final
 
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of
 from chaos.workloads.worker import Options, Positive, Worker
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
+from logcluster.workloads.producing import send
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Voice
 
-META: Final[dict[str, Any]] = {"acks": "all", "idempotent": True, "probe": True}
 LOOK_INTERVAL_MS: Final = 5_000
 """How often partitions are looked for that were added."""
 
@@ -84,12 +85,5 @@ class ProbeWorker(Worker):
             due_ms += interval_ms * (1 + max(0, late_ms) // interval_ms)
 
     async def _write(self, producer: Producer, voice: Voice, topic: str, partition: int) -> None:
-        record = self.records.make()
-        key = key_of(topic, partition)
-        send = voice.invoke("send", [key, None, record.value], **META)
-        try:
-            acked = await producer.send(topic, record.payload, partition=partition, timestamp_ms=record.timestamp_ms)
-        except LogClusterError as error:
-            voice.failed(send, error)
-        else:
-            voice.ok(send, [key, acked.offset, record.value])
+        with suppress(LogClusterError):
+            await send(voice, producer, self.records.make(), topic, partition, probe=True)

@@ -8,20 +8,15 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Sequence
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of, read_value
 from chaos.workloads.worker import Count, Options, Positive, Probability, Worker
 from logcluster.client.client import Client
 from logcluster.client.queue.delivery import Delivery
-from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.queue import Queue
-from logcluster.model.errors import LogClusterError
-
-NS_PER_MS = 1_000_000
+from logcluster.workloads.queueing import JobRecorder
 
 
 class QueueOptions(Options, frozen=True, kw_only=True):
@@ -68,75 +63,34 @@ class QueueWorker(Worker):
         }
         await client.admin.alter_group_config(options.group, config)
         voice = self.voice()
+        jobs = JobRecorder(voice, options.group, is_ordered=options.ordered is not None)
         try:
             while not self.is_over:
                 deadline_ms = self.clock.monotonic_ms() + self.pause_ms(options.visit_ms)
                 async with client.queue(options.topic, group=options.group, ordered=options.ordered) as queue:
                     while not self.is_over and self.clock.monotonic_ms() < deadline_ms:
                         deliveries = await queue.read(options.records_max, timeout_ms=200)
-                        for together in note_deliveries(voice, options.group, queue.session_id, deliveries):
-                            await self._handle(queue, voice, together)
+                        for together in jobs.delivered(queue.session_id, deliveries):
+                            await self._handle(queue, jobs, together)
         finally:
             voice.abandon("the client was closed")
             self.release(voice)
 
-    async def _handle(self, queue: Queue, voice: Voice, deliveries: Sequence[Delivery]) -> None:
+    async def _handle(self, queue: Queue, jobs: JobRecorder, deliveries: Sequence[Delivery]) -> None:
         """Work on records that were delivered alike."""
         options = self.options
         await self.clock.sleep_ms(self.rng.randint(0, options.handling_ms_max))
         accepted: list[Delivery] = []
         for delivery in deliveries:
             if self._is_hopeless(delivery) or self.rng.random() < options.failure_probability:
-                await self._settle(queue, voice, "release", [delivery])
+                await jobs.settle(queue.session_id, delivery, "release")
             elif self.rng.random() < options.reject_probability:
-                await self._settle(queue, voice, "reject", [delivery])
+                await jobs.settle(queue.session_id, delivery, "reject")
             elif self.rng.random() >= options.keep_probability:
                 accepted.append(delivery)
         if accepted:
-            await self._settle(queue, voice, "accept", accepted)
+            await jobs.accept_all(queue, accepted)
 
     def _is_hopeless(self, delivery: Delivery) -> bool:
         place = f"{delivery.topic}-{delivery.partition}-{delivery.offset}"
         return zlib.crc32(place.encode()) < self.options.hopeless_share * (1 << 32)
-
-    async def _settle(self, queue: Queue, voice: Voice, kind: str, deliveries: Sequence[Delivery]) -> None:
-        lease = deliveries[0]._lease
-        value = {key_of(lease.place.topic, lease.place.partition): [delivery.offset for delivery in deliveries]}
-        about: dict[str, Any] = {
-            "group": self.options.group,
-            "session": queue.session_id,
-            "delivery_count": lease.delivery_count,
-        }
-        operation = voice.invoke("settle", value, kind=kind, **about)
-        try:
-            if kind == "accept":
-                await queue.ack(deliveries)
-            elif kind == "reject":
-                await queue.reject(deliveries, reason="nobody can do it")
-            else:
-                await queue.nack(deliveries, reason="it failed")
-        except LogClusterError as error:
-            # Some of many may be settled.
-            voice.failed(operation, error, is_doubtful=len(deliveries) > 1)
-        else:
-            voice.ok(operation, value, leader_epoch=lease.settled_epoch)
-
-
-def note_deliveries(voice: Voice, group: str, session: str, deliveries: Sequence[Delivery]) -> list[list[Delivery]]:
-    """Write down what the application was given; returns it by how it was delivered."""
-    by_lease: dict[Lease, list[Delivery]] = {}
-    for delivery in deliveries:
-        by_lease.setdefault(delivery._lease, []).append(delivery)
-    for lease, together in by_lease.items():
-        records: list[list[Any]] = [[delivery.offset, read_value(delivery)] for delivery in together]
-        voice.mark(
-            "deliver",
-            {key_of(lease.place.topic, lease.place.partition): records},
-            group=group,
-            session=session,
-            delivery_count=lease.delivery_count,
-            failure_count=lease.failure_count,
-            leader_epoch=lease.leader_epoch,
-            asked_ns=lease.asked_ms * NS_PER_MS,
-        )
-    return list(by_lease.values())

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from chaos.workloads.records import key_of
 from chaos.workloads.worker import Options, Positive, Worker
 from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.client.client import Client
+from logcluster.workloads.records import key_of
 
 LOOK_MS = 200
 LEFT_SHOWN = 10

@@ -11,13 +11,14 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Any, ClassVar, Final, Literal, cast
 
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of, names_of, polled, positions_of
 from chaos.workloads.worker import Count, Options, Positive, Probability, Worker
 from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
-from logcluster.client.records import ConsumerRecord, Point
-from logcluster.model.errors import LogClusterError, OffsetOutOfRange
+from logcluster.client.records import ConsumerRecord
+from logcluster.model.errors import OffsetOutOfRange
+from logcluster.workloads.consuming import poll, read_assigned
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Voice
 
 BATCHES_SHARE: Final = 0.15
 """Of assignments that are read batch by batch; the others take what comes within some time."""
@@ -84,27 +85,20 @@ class ReadWorker(Worker):
     async def _read(self, client: Client, voice: Voice, keys: list[str]) -> None:
         """One assignment."""
         options = self.options
-        start: dict[tuple[str, int], Point] = {}
-        for key, name in zip(keys, names_of(keys), strict=True):
-            start[name] = self._reached.get(key, "earliest")
         deadline_ms = self.clock.monotonic_ms() + (self.pause_ms(options.reassign_ms) or 1 << 62)
-        assign = voice.invoke("assign", {key: self._reached.get(key, "earliest") for key in keys})
         try:
-            async with client.consumer(
-                *dict.fromkeys(topic for topic, _ in start),
-                partitions=list(start),
-                start=start,
+            await read_assigned(
+                voice,
+                client,
+                {key: self._reached.get(key, "earliest") for key in keys},
+                lambda consumer: self._poll_until(consumer, voice, deadline_ms),
                 isolation=options.isolation,
                 max_wait_ms=options.max_wait_ms,
                 partition_size_bytes_max=options.partition_size_bytes_max,
                 buffer_size_bytes=options.buffer_size_bytes,
-            ) as consumer:
-                voice.ok(assign, positions_of(consumer))
-                await self._poll_until(consumer, voice, deadline_ms)
-        except LogClusterError as error:
-            voice.refused(assign, error)  # unless it had succeeded, and a poll failed
-            if isinstance(error, OffsetOutOfRange):
-                self._reached.clear()
+            )
+        except OffsetOutOfRange:
+            self._reached.clear()
             raise
 
     async def _poll_until(self, consumer: Consumer, voice: Voice, deadline_ms: float) -> None:
@@ -125,12 +119,5 @@ class ReadWorker(Worker):
         deadline_ms: float,
     ) -> None:
         while not self.is_over and self.clock.monotonic_ms() < deadline_ms:
-            poll = voice.invoke("poll", {}, isolation=self.options.isolation)
-            try:
-                records = await take()
-            except LogClusterError as error:
-                voice.refused(poll, error)
-                raise
-            voice.ok(poll, polled(records))
-            for record in records:
+            for record in await poll(voice, take(), isolation=self.options.isolation):
                 self._reached[key_of(record.topic, record.partition)] = record.offset + 1

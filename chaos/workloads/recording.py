@@ -1,4 +1,4 @@
-"""How a client process writes its history: events to a file at once, and voices that never forget an open operation.
+"""Writes the history of a client process to a file.
 
 The format is docs/development/checking.md, the same that the simulator's clients write. Times are nanoseconds of
 CLOCK_MONOTONIC, which all processes of a machine share. Nothing is kept in memory but what is open, so that a client
@@ -11,34 +11,21 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from chaos.workloads.records import companions_of
 from logcluster.check.history import Event, EventType, encode_event
-from logcluster.model.errors import LogClusterError, UnknownServerError
+from logcluster.client.records import ConsumerRecord
+from logcluster.workloads.records import verified_value
+from logcluster.workloads.voice import Operation
 
 FLUSH_INTERVAL_MS: Final = 50
-HARMLESS: Final = frozenset(
-    {"poll", "assign", "seek", "subscribe", "list_offsets", "fetch_offsets", "resume", "list_topics"}
-)
-"""Operations that change nothing: who never learns how they ended knows enough."""
 
 
 def monotonic_ns() -> int:
     """Nanoseconds of the clock that all processes of this machine share."""
     return time.clock_gettime_ns(time.CLOCK_MONOTONIC)
-
-
-@dataclass(frozen=True, slots=True)
-class Operation:
-    """One invocation without an outcome."""
-
-    invoked: int
-    process: str
-    f: str
-    value: Any
-    meta: dict[str, Any] = field(default_factory=dict)
 
 
 class HistoryWriter:
@@ -66,16 +53,10 @@ class HistoryWriter:
         return f"{self.client}/{self._process_count - 1}"
 
     def append(
-        self,
-        process: str,
-        type: EventType,  # noqa: A002
-        f: str,
-        value: Any,
-        error: str | None = None,
-        **meta: Any,
+        self, process: str, kind: EventType, f: str, value: Any, error: str | None = None, /, **meta: Any
     ) -> int:
         """Write one event; returns its index."""
-        event = Event(self._count, self._clock_ns(), process, self.client, type, f, value, error, meta)
+        event = Event(self._count, self._clock_ns(), process, self.client, kind, f, value, error, meta)
         self._count += 1
         self._file.write(encode_event(event) + "\n")
         return event.index
@@ -85,6 +66,14 @@ class HistoryWriter:
         self.append(self.new_process(), "info" if error else "ok", f, value, error)
         self.flush()
 
+    def internal_error(self, operation: Operation, text: str) -> None:
+        """Record an error that indicates a bug as an event of its own."""
+        self.note("internal_error", {"f": operation.f, "value": operation.value}, text)
+
+    def received(self, record: ConsumerRecord) -> str:
+        """Return the value of a record that was read, or a mark of corruption."""
+        return verified_value(record, companions_of)
+
     def flush(self) -> None:
         """Hand everything to the kernel, where it survives this process."""
         if not self._file.closed:
@@ -93,79 +82,3 @@ class HistoryWriter:
     def close(self) -> None:
         """Write no more; nothing may begin afterwards."""
         self._file.close()
-
-
-class Voice:
-    """A voice in the history: one producer identity, one consumer. Its logical process changes after every `info`."""
-
-    def __init__(self, writer: HistoryWriter) -> None:
-        self._writer = writer
-        self._process = writer.new_process()
-        self._open: dict[int, Operation] = {}
-
-    @property
-    def open_count(self) -> int:
-        """Operations that have no outcome yet."""
-        return len(self._open)
-
-    def invoke(self, f: str, value: Any, *, is_flushed: bool = True, **meta: Any) -> Operation:
-        """An operation begins; write it before anything of it can take effect.
-
-        Args:
-            is_flushed: False: more come at once, and the caller flushes before the event loop goes on.
-        """
-        invoked = self._writer.append(self._process, "invoke", f, value, **meta)
-        if is_flushed and f not in HARMLESS:
-            self._writer.flush()
-        operation = self._open[invoked] = Operation(invoked, self._process, f, value, meta)
-        return operation
-
-    def mark(self, f: str, value: Any, **meta: Any) -> None:
-        """Something that takes no time."""
-        self._writer.append(self._process, "ok", f, value, **meta)
-
-    def ok(self, operation: Operation, value: Any, **meta: Any) -> None:
-        """It was applied."""
-        self._close(operation, "ok", value, None, meta)
-
-    def failed(self, operation: Operation, error: LogClusterError, *, is_doubtful: bool = False, **meta: Any) -> None:
-        """It ended with an error: `fail` when that is definite, otherwise `info`.
-
-        Args:
-            is_doubtful: the error does not speak for the whole operation, whatever it says.
-        """
-        outcome: EventType = "fail" if error.definite and not is_doubtful else "info"
-        self._close(operation, outcome, operation.value, self._describe(operation, error), meta)
-
-    def refused(self, operation: Operation, error: LogClusterError | str) -> None:
-        """A call that changes nothing did not succeed, for whatever reason: `fail`."""
-        text = error if isinstance(error, str) else self._describe(operation, error)
-        self._close(operation, "fail", {} if operation.f == "poll" else operation.value, text, {})
-
-    def doubted(self, operation: Operation, reason: str, **meta: Any) -> None:
-        """Nobody knows how it ended: `info`."""
-        self._close(operation, "info", operation.value, reason, meta)
-
-    def abandon(self, reason: str) -> int:
-        """Give everything that is open the outcome `info`; returns how many there were."""
-        operations = list(self._open.values())
-        for operation in operations:
-            self.doubted(operation, reason)
-        return len(operations)
-
-    def _describe(self, operation: Operation, error: LogClusterError) -> str:
-        """The error as the history names it. That something failed that should not is an event of its own, too."""
-        text = f"{type(error).__name__}: {error.message}"
-        if isinstance(error, UnknownServerError):
-            self._writer.note("internal_error", {"f": operation.f, "value": operation.value}, text)
-        return text
-
-    def _close(
-        self, operation: Operation, outcome: EventType, value: Any, error: str | None, meta: dict[str, Any]
-    ) -> None:
-        if self._open.pop(operation.invoked, None) is None:
-            return  # abandoned: it has its outcome
-        merged = {**operation.meta, **meta, "invoked": operation.invoked}
-        self._writer.append(operation.process, outcome, operation.f, value, error, **merged)
-        if outcome == "info" and operation.process == self._process:
-            self._process = self._writer.new_process()

@@ -8,34 +8,13 @@ from the value alone whether key, headers or timestamp were changed on the way.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
-from logcluster.check.payload import corrupt_value, decode_or_mark, encode, is_corrupt
-from logcluster.client.consumer import Consumer
-from logcluster.client.records import ConsumerRecord
+from logcluster.check.payload import encode
 from logcluster.runtime.clock import Clock
+from logcluster.workloads.records import OutgoingRecord, SentRecord
 
 KEY_COUNT: Final = 24
-Pairs = tuple[tuple[str, bytes], ...]
-
-
-class Companions(NamedTuple):
-    """What a record carries beside its value."""
-
-    key: bytes | None
-    headers: Pairs
-    timestamp_ms: int
-
-
-class OutgoingRecord(NamedTuple):
-    """A record to be sent."""
-
-    value: str
-    payload: bytes
-    key: bytes | None
-    headers: Pairs
-    timestamp_ms: int
 
 
 class RecordMaker:
@@ -64,60 +43,22 @@ class RecordMaker:
         assert companions is not None
         return OutgoingRecord(value, encode(value, size_bytes), *companions)
 
-    def make_plain(self, size_bytes: int = 0) -> tuple[str, bytes]:
-        """Value and payload of the next record where neither key nor timestamp can be given."""
+    def make_plain(self, size_bytes: int = 0) -> OutgoingRecord:
+        """The next record, for calls where neither key nor timestamp can be given."""
         self._count += 1
         value = f"{self._origin}-{self._count}"
-        return value, encode(value, size_bytes)
+        return OutgoingRecord(value, encode(value, size_bytes))
 
 
-def companions_of(value: str) -> Companions | None:
+def companions_of(value: str) -> SentRecord | None:
     """What the record of a value must carry; None for values that were made otherwise."""
     parts = value.split("|")
     if len(parts) != 3 or not parts[2].isdigit():
         return None
     identity, kind, timestamp_ms = parts
     number = kind.removesuffix("h")
-    return Companions(
+    return SentRecord(
         key=f"k{number}".encode() if number else None,
         headers=(("id", identity.encode()),) if kind.endswith("h") else (),
         timestamp_ms=int(timestamp_ms),
     )
-
-
-def read_value(record: ConsumerRecord) -> str:
-    """The value of a record for the history: a mark of corruption when anything differs from what was sent."""
-    value = decode_or_mark(record.value)
-    companions = None if is_corrupt(value) else companions_of(value)
-    if companions is None:
-        return value
-    if record.key != companions.key:
-        return corrupt_value(f"key of {value} is {record.key!r}")
-    if record.timestamp_ms != companions.timestamp_ms:
-        return corrupt_value(f"timestamp of {value} is {record.timestamp_ms}")
-    if tuple(record.headers) != companions.headers:
-        return corrupt_value(f"headers of {value} are {record.headers!r}")
-    return value
-
-
-def key_of(topic: str, partition: int) -> str:
-    """A partition as histories name it."""
-    return f"{topic}-{partition}"
-
-
-def polled(records: Iterable[ConsumerRecord]) -> dict[str, list[list[object]]]:
-    """A poll's value."""
-    found: dict[str, list[list[object]]] = {}
-    for record in records:
-        found.setdefault(key_of(record.topic, record.partition), []).append([record.offset, read_value(record)])
-    return found
-
-
-def positions_of(consumer: Consumer) -> dict[str, int]:
-    """Where each partition goes on, as an `assign` names it."""
-    return {key_of(name.topic, name.partition): offset for name, offset in consumer.positions().items()}
-
-
-def names_of(keys: Sequence[str]) -> list[tuple[str, int]]:
-    """Topics and partitions of keys."""
-    return [(key.rpartition("-")[0], int(key.rpartition("-")[2])) for key in keys]

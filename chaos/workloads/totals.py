@@ -10,8 +10,6 @@ from collections.abc import Sequence
 from typing import Any, ClassVar
 
 from chaos.workloads.flight_records import Total, read_flight, read_partition, read_total, total_value
-from chaos.workloads.recording import Voice
-from chaos.workloads.records import key_of, polled
 from chaos.workloads.transacting import End, Transacting
 from chaos.workloads.worker import Options, Positive
 from logcluster.check.payload import decode_or_mark, encode
@@ -22,6 +20,9 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
+from logcluster.workloads.consuming import poll, polled
+from logcluster.workloads.records import key_of
+from logcluster.workloads.voice import Voice
 
 Totals = dict[str, Total]
 
@@ -122,14 +123,7 @@ class TotalsWorker(Transacting):
                 self._known[partition] = totals
 
     async def _read(self, consumer: GroupConsumer, reader: Voice) -> list[ConsumerRecord]:
-        poll = reader.invoke("poll", {})
-        try:
-            records = await consumer.read(self.options.records_max, timeout_ms=self.options.poll_ms)
-        except LogClusterError as error:
-            reader.refused(poll, error)
-            raise
-        reader.ok(poll, polled(records))
-        return records
+        return await poll(reader, consumer.read(self.options.records_max, timeout_ms=self.options.poll_ms))
 
     async def _totals_of(self, client: Client, partition: int) -> Totals:
         """What was counted of a partition's flights."""
@@ -149,7 +143,7 @@ class TotalsWorker(Transacting):
         target, origin = self.options.target, self.new_origin()
         totals = [(place[0], total_value(origin, place[1], total)) for place, total in changed.items()]
         sends = [["send", [key_of(target, partition), None, value]] for partition, value in totals]
-        self.begins(end, [["process", polled(records)], *sends], chain=self.options.group)
+        self.begins(end, [["process", polled(self._voice, records)], *sends], chain=self.options.group)
         for partition, value in totals:
             end.sent.append(transaction.send_nowait(target, encode(value), partition=partition))
 

@@ -10,13 +10,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from chaos.workloads.recording import Operation
 from chaos.workloads.worker import Worker
 from logcluster.client.client import Client
 from logcluster.client.futures import RecordFuture
 from logcluster.client.producer import Producer
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError, ProducerFenced
+from logcluster.workloads.voice import Operation
 
 ASK_AGAIN_MAX: Final = 20
 
@@ -49,16 +49,12 @@ class Transacting(Worker):
         """
         self._instance_count += 1
         self._about = {"transactional_id": transactional_id, "instance": f"{self.life}.{self._instance_count}"}
-        start = self._voice.invoke("init_transactions", transactional_id, instance=self._about["instance"])
-        try:
+        with self._voice.attempt("init_transactions", transactional_id, instance=self._about["instance"]) as start:
             async with client.producer(
                 transactional_id=transactional_id, transaction_timeout_ms=timeout_ms, linger_ms=5
             ) as producer:
                 self._voice.ok(start, transactional_id)
                 yield producer
-        except LogClusterError as error:
-            self._voice.failed(start, error)
-            raise
 
     def new_origin(self) -> str:
         """A word for the values of the next transaction."""

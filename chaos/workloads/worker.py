@@ -17,12 +17,13 @@ import msgspec
 
 import logcluster
 from chaos.identity import NOBODY, Identity
-from chaos.workloads.recording import HistoryWriter, Voice, monotonic_ns
+from chaos.workloads.recording import HistoryWriter, monotonic_ns
 from chaos.workloads.records import RecordMaker
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.runtime.clock import SystemClock
+from logcluster.workloads.voice import Voice
 
 RECONNECT_DELAY_MS_MAX: Final = 200
 REST_SLICE_MS: Final = 100

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, get_args
 
 from logcluster.check.checker import check
+from logcluster.check.exemptions import TOLERATED
 from logcluster.check.history import Event, Recorder
 from logcluster.check.registry import CheckOptions
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
@@ -98,8 +99,6 @@ LOSSES: Final = frozenset(
 )
 """What mode "beyond" allows: data may be gone, and with it the memory of duplicates, of offsets, of who has which
 partition, of how transactions ended and of what queues have done; what is served is never wrong."""
-TOLERATED: Final = frozenset({"stale-list-offsets"})
-"""A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
 
 Mode = Literal["promised", "beyond"]
 Part = Literal[

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from chaos.workloads.mqtt.devices import TICK_MS, TOPIC_PREFIX, VERSIONS, Device, DeviceOptions, DeviceWorker
-from chaos.workloads.recording import Operation
 from chaos.workloads.worker import Options, Positive, Worker
+from logcluster.workloads.voice import Operation
 
 if TYPE_CHECKING:
     from paho.mqtt.reasoncodes import ReasonCode

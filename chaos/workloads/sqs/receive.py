@@ -7,7 +7,6 @@ import itertools
 from collections.abc import Mapping
 from typing import Any, Final
 
-from chaos.workloads.recording import Voice
 from chaos.workloads.sqs.queues import (
     DEAD,
     FIFO,
@@ -19,6 +18,7 @@ from chaos.workloads.sqs.queues import (
     SqsWorker,
     message_of,
 )
+from logcluster.workloads.voice import Voice
 
 VISIBILITIES_S: Final = (2, 3, 6)
 EXTENSION_S: Final = 8

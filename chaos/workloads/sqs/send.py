@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Any, ClassVar, Final
 
-from chaos.workloads.recording import Voice
 from chaos.workloads.sqs.queues import (
     FIFO,
     REDRIVEN,
@@ -18,6 +17,7 @@ from chaos.workloads.sqs.queues import (
 )
 from chaos.workloads.worker import Options, Positive
 from logcluster.check.sqs_checks import Message
+from logcluster.workloads.voice import Voice
 
 SENDERS: Final = (STANDARD, STANDARD, REDRIVEN, FIFO, FIFO, FIFO, FIFO)
 DELAYS_S: Final = (0, 0, 0, 1, 3, 8)

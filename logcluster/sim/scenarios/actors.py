@@ -19,8 +19,10 @@ from logcluster.client.offsets import Isolation
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord, Point
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.workload.consuming import polled, positions_of
-from logcluster.sim.workload.ledger import Ledger, Operation, SentRecord, Speaker
+from logcluster.sim.workload.ledger import Ledger
+from logcluster.workloads.consuming import poll, positions_of
+from logcluster.workloads.records import SentRecord
+from logcluster.workloads.voice import Operation
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -61,7 +63,7 @@ class Actor:
         self.world = world
         self.ledger = ledger
         self.process: Process = world.process(f"client-{name}")
-        self.voice = Speaker(ledger, name)
+        self.voice = ledger.voice(name)
         self.rack = ""
         self._leave: asyncio.Event = asyncio.Event()
         self._is_open = False
@@ -175,7 +177,7 @@ class Writer(Actor):
 
     def _failed(self, operation: Operation, sent: Sent, error: LogClusterError) -> None:
         sent.is_done, sent.error = True, error
-        self.voice.failed(operation, operation.value, error)
+        self.voice.failed(operation, error)
 
 
 class Reader(Actor):
@@ -216,14 +218,12 @@ class Reader(Actor):
 
     async def _poll(self, count_max: int, timeout_ms: int) -> list[ConsumerRecord]:
         assert self._consumer is not None, "open() must be called first"
-        poll = self.voice.invoke("poll", {}, isolation=self._isolation)
         try:
-            records = await self._consumer.read(count_max, timeout_ms=timeout_ms)
-        except LogClusterError as error:
-            self.voice.refused(poll, {}, error)
+            return await poll(
+                self.voice, self._consumer.read(count_max, timeout_ms=timeout_ms), isolation=self._isolation
+            )
+        except LogClusterError:
             return []
-        self.voice.ok(poll, polled(self.ledger, records))
-        return records
 
     async def latest(self) -> int | None:
         """Ask for the end of the partition; None when the broker would not say."""
@@ -236,7 +236,7 @@ class Reader(Actor):
         try:
             ends = await self._client.admin.list_offsets(self._topic, "latest")
         except LogClusterError as error:
-            self.voice.refused(ask, [key], error)
+            self.voice.refused(ask, error)
             return None
         self.voice.ok(ask, {key: ends[self._partition]})
         return ends[self._partition]

@@ -6,8 +6,9 @@ A client outside any group commits and fetches offsets, and the checker verifies
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.client.client import Client
 from logcluster.client.group.coordinator import CoordinatorCalls
@@ -17,9 +18,9 @@ from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.sim.scenarios.actors import CLIENT_OPTIONS, Actor
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
-from logcluster.sim.workload.consuming import polled, positions_of
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_from_detail
+from logcluster.workloads.consuming import poll, positions_of
 
 if TYPE_CHECKING:
     from logcluster.sim.workload.ledger import Ledger
@@ -56,7 +57,7 @@ class OffsetClient(Actor):
             if response.results[0].error.code:
                 raise error_from_detail(response.results[0].error)
         except LogClusterError as error:
-            self.voice.failed(operation, operation.value, error)
+            self.voice.failed(operation, error)
             return False
         self.voice.ok(operation, operation.value)
         return True
@@ -74,7 +75,7 @@ class OffsetClient(Actor):
                 GROUP, lambda stub: stub.FetchOffsets, request, timeout_ms=20_000
             )
         except LogClusterError as error:
-            self.voice.refused(operation, operation.value, error)
+            self.voice.refused(operation, error)
             return None
         found = response.offsets[0]
         offset = found.offset if found.HasField("offset") else None
@@ -103,7 +104,7 @@ class Member(Actor):
 
     async def _read(self, timeout_ms: int) -> None:
         assert self._client is not None, "open() must be called first"
-        meta = {"group": GROUP, "member": self.name}
+        meta: dict[str, Any] = {"group": GROUP, "member": self.name}
         resume = self.voice.invoke("resume", [f"{self._topic}-0"], **meta)
 
         def begun(_: Sequence[TopicPartition]) -> None:
@@ -111,13 +112,8 @@ class Member(Actor):
 
         consumer = self._client.consumer(self._topic, group=GROUP, on_assigned=begun, max_wait_ms=50)
         async with consumer:
-            poll = self.voice.invoke("poll", {}, **meta)
-            try:
-                records = await consumer.read(100, timeout_ms=timeout_ms)
-            except LogClusterError as error:
-                self.voice.refused(poll, {}, error, **meta)
-                return
-            self.voice.ok(poll, polled(self.ledger, records), **meta)
+            with suppress(LogClusterError):
+                await poll(self.voice, consumer.read(100, timeout_ms=timeout_ms), **meta)
 
 
 async def _prepared(stage: Stage) -> tuple[OffsetClient, int, list[int]]:

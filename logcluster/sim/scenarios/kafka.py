@@ -29,7 +29,8 @@ from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.member import GROUP, Member
 from logcluster.sim.workload.kafka.producer import ACKS_ALL, OUT_OF_ORDER_SEQUENCE, InDoubt, new_identity
-from logcluster.sim.workload.ledger import Operation, SentRecord, Speaker
+from logcluster.workloads.records import SentRecord
+from logcluster.workloads.voice import Operation
 
 Result = TypeVar("Result")
 
@@ -72,7 +73,7 @@ class _Producer(_Client):
 
     def __init__(self, stage: Stage) -> None:
         super().__init__(stage)
-        self._ledger, self._voice = stage.ledger, Speaker(stage.ledger, "kafka")
+        self._ledger, self._voice = stage.ledger, stage.ledger.voice("kafka")
         self._in_flight: list[tuple[_Batch, asyncio.Future[Any]]] = []
         self._sequence = 0
 
@@ -104,7 +105,7 @@ class _Producer(_Client):
                 elif code in RETRIED_BY_LIBRDKAFKA or code == OUT_OF_ORDER_SEQUENCE:
                     retries.append(batch)
                 else:
-                    self._voice.failed(batch.operation, batch.operation.value, InDoubt())
+                    self._voice.failed(batch.operation, InDoubt())
                 renumbers |= code != 0 and code not in RETRIED_BY_LIBRDKAFKA
             if renumbers:
                 self._identity, self._sequence = self._identity._replace(epoch=self._identity.epoch + 1), len(retries)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, Literal
 
 from logcluster.client.client import Client
+from logcluster.client.connections import call
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
 from logcluster.model.internal_topics import QUEUE_TOPIC
@@ -13,7 +14,9 @@ from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.actors import Actor
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
-from logcluster.sim.workload.queueing import JobRecorder
+from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
+from logcluster.wire.status import error_from_detail
+from logcluster.workloads.queueing import JobRecorder
 
 GROUP: Final = "packers"
 ONE_KEEPER: Final = StageOptions(settings={"queues.partitions": 1, "queues.replication_factor": 1})
@@ -28,7 +31,7 @@ class QueueWorker(Actor):
         super().__init__(stage.world, stage.ledger, name)
         self._topic = topic
         self._ordered = ordered
-        self._job_recorder = JobRecorder(self.ledger, self.voice, GROUP, is_ordered=ordered is not None)
+        self._job_recorder = JobRecorder(self.voice, GROUP, is_ordered=ordered is not None)
         self._queue: Queue | None = None
         self._queue_client: Client | None = None
 
@@ -76,12 +79,22 @@ class QueueWorker(Actor):
         return await self._job_recorder.settle(self._queue.session_id, delivery, outcome, delay_ms=delay_ms)
 
     async def accept_directly(self, delivery: Delivery, *, leader_id: int) -> None:
-        """Accept the record directly at the broker; see `JobRecorder.accept_directly`."""
+        """Send an accept even if the delivery was already settled, as clients of release 0.2.0 do."""
+        await self.process.spawn(self._accept_directly(delivery, leader_id), name="accept")
+
+    async def _accept_directly(self, delivery: Delivery, leader_id: int) -> None:
         assert self._queue is not None and self._queue_client is not None, "open() must be called first"
-        accept = self._job_recorder.accept_directly(
-            self._queue_client, self._queue.session_id, delivery, leader_id=leader_id
+        operation = self._job_recorder.begin_settlement(self._queue.session_id, [delivery], "accept")
+        request = pb.SettleRecordsRequest(group=GROUP, session_id=self._queue.session_id)
+        request.partitions.add(topic=delivery.topic, partition=delivery.partition).settlements.add(
+            offsets=[delivery.offset], delivery_count=delivery.delivery_count, kind=pb.SETTLEMENT_KIND_ACCEPT
         )
-        await self.process.spawn(accept, name="accept")
+        stub = self._queue_client._open().connections.stubs(leader_id).queues
+        [result] = (await call(stub.SettleRecords, request, timeout_ms=2_000)).partitions
+        if result.refused or result.HasField("error"):
+            self.voice.failed(operation, error_from_detail(result.refused[0].error if result.refused else result.error))
+        else:
+            self.voice.ok(operation, operation.value, leader_epoch=result.leader_epoch)
 
 
 async def _configure(stage: Stage, **config: object) -> None:

@@ -31,7 +31,7 @@ from logcluster.sim.scenarios.actors import CLIENT_OPTIONS, Reader, Sent, Writer
 from logcluster.sim.scenarios.final_checks import FinalChecks
 from logcluster.sim.scenarios.power import LOSSES, Loss
 from logcluster.sim.simulated_node import SimulatedNode
-from logcluster.sim.workload.ledger import Ledger, Speaker
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import TopicOptions
 from logcluster.sim.world import World, WorldOptions
 from logcluster.storage.kv_store import Batch
@@ -320,7 +320,7 @@ class Stage:
         async def delete(client: Client) -> None:
             await client.admin.delete_topic(name)
 
-        voice = Speaker(self.ledger, "admin")
+        voice = self.ledger.voice("admin")
         operation = voice.invoke("delete_topic", name)
         await self.ask(delete)
         voice.ok(operation, name)

@@ -11,9 +11,10 @@ from logcluster.client.producer import Producer
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.scenarios.actors import Actor
-from logcluster.sim.workload.consuming import polled
-from logcluster.sim.workload.ledger import Ledger, SentRecord
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.transacting import TransactionNote
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.records import SentRecord
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -119,7 +120,7 @@ class TransactionalActor(Actor):
             records = await self._consumer.read(100, timeout_ms=timeout_ms)
             count = len(records)
             if records:
-                self._note.processes(polled(self.ledger, records))
+                self._note.processes(polled(self.voice, records))
             for _ in records:
                 await self._send(target, 0)
 

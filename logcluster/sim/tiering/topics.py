@@ -13,6 +13,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.sim.workload.administering import AdministeringActor, create_topic
 from logcluster.sim.workload.ledger import KeyState, Ledger
 from logcluster.sim.workload.options import AdminOptions, TopicOptions, WorkloadOptions
+from logcluster.workloads.administering import change
 
 if TYPE_CHECKING:
     from logcluster.sim.world import World
@@ -98,8 +99,11 @@ class TieringAdmin(AdministeringActor):
         if topic is not None:
             key, value = self.rng.choice([(ENABLE, "true")] * 3 + [(ENABLE, "false"), (PAUSE, "true"), (PAUSE, None)])
             config = {key: value}
-            await self._do(
-                "alter_topic", {"topic": topic.name, "config": config}, client.admin.alter_topic(topic.name, config)
+            await change(
+                self._voice,
+                "alter_topic",
+                {"topic": topic.name, "config": config},
+                client.admin.alter_topic(topic.name, config),
             )
 
     async def _delete_records(self, client: Client) -> None:
@@ -109,5 +113,5 @@ class TieringAdmin(AdministeringActor):
             return
         offset = state.trimmed_offset = self.rng.randint(state.trimmed_offset + 1, state.committed_next_offset)
         call = client.admin.delete_records({(state.topic.name, state.partition): offset})
-        if await self._do("delete_records", {state.key: offset}, call) is not None:
+        if await change(self._voice, "delete_records", {state.key: offset}, call) is not None:
             self._on_deleted(state, offset)

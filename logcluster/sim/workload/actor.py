@@ -14,7 +14,8 @@ from logcluster.client.client import Client
 from logcluster.client.context import ClientOptions
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.workload.ledger import Ledger, Speaker
+from logcluster.sim.workload.ledger import Ledger
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -52,7 +53,7 @@ class Actor:
         self.is_stopping = False
         self.is_finished = True
         """Nothing of it runs: it was never started, has ended, or was killed."""
-        self._speakers: list[Speaker] = []
+        self._voices: list[Voice] = []
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -79,8 +80,8 @@ class Actor:
 
     def abandon(self, reason: str) -> int:
         """Give every open operation the outcome `info`; returns how many there were."""
-        speakers, self._speakers = self._speakers, []
-        return sum(speaker.abandon(reason) for speaker in speakers)
+        voices, self._voices = self._voices, []
+        return sum(voice.abandon(reason) for voice in voices)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         if task is not self._task:
@@ -93,23 +94,23 @@ class Actor:
 
     # -- life, in the client's process ----------------------------------------------------------------------------
 
-    def speaker(self) -> Speaker:
+    def voice(self) -> Voice:
         """Another sequential voice of this incarnation."""
-        speaker = Speaker(self.ledger, self.name)
-        self._speakers.append(speaker)
-        return speaker
+        voice = self.ledger.voice(self.name)
+        self._voices.append(voice)
+        return voice
 
-    def release(self, speaker: Speaker) -> None:
+    def release(self, voice: Voice) -> None:
         """A voice that has said all it had to say."""
-        self._speakers.remove(speaker)
+        self._voices.remove(voice)
 
     @property
     def has_open_operations(self) -> bool:
         """Whether some operation of this incarnation waits for its outcome."""
-        return any(speaker.open_count for speaker in self._speakers)
+        return any(voice.open_count for voice in self._voices)
 
     async def _live(self, process: Process) -> None:
-        self._speakers = []
+        self._voices = []
         self.begin()
         while not self.is_stopping:
             try:
@@ -131,7 +132,7 @@ class Actor:
                 self.look_at(client._scope)
 
     def begin(self) -> None:
-        """A new incarnation: make its speakers."""
+        """A new incarnation: make its voices."""
 
     async def work(self, client: Client, process: Process) -> None:
         """Do what this client does until `is_stopping`, or until it wants another connection.

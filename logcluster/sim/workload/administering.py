@@ -12,7 +12,7 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError, UnsupportedVersion
@@ -24,8 +24,10 @@ from logcluster.model.rights import (
     QuotaKey,
 )
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.ledger import Ledger, Speaker, TopicState
+from logcluster.sim.workload.ledger import Ledger, TopicState
 from logcluster.sim.workload.options import AdminOptions, TopicOptions
+from logcluster.workloads.administering import change, delete_records, elect_leaders, list_ends
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -43,7 +45,7 @@ QUOTA_CHOICES: Final[Mapping[str, Sequence[float]]] = {
 }
 
 
-async def create_topic(client: Client, speaker: Speaker, topic: TopicState, *, exist_ok: bool = False) -> None:
+async def create_topic(client: Client, voice: Voice, topic: TopicState, *, exist_ok: bool = False) -> None:
     """Create a topic of the run, and know of it when it is there.
 
     Raises:
@@ -51,10 +53,9 @@ async def create_topic(client: Client, speaker: Speaker, topic: TopicState, *, e
     """
     options = topic.options
     value = {"topic": topic.name, "partitions": options.partitions, "config": dict(options.config)}
-    operation = speaker.invoke(
+    with voice.attempt(
         "create_topic", value, durable=options.is_durable, trimmed=options.is_trimmed, rf=options.replication_factor
-    )
-    try:
+    ) as operation:
         await client.admin.create_topic(
             topic.name,
             partitions=options.partitions,
@@ -62,12 +63,9 @@ async def create_topic(client: Client, speaker: Speaker, topic: TopicState, *, e
             config=options.config,
             exist_ok=exist_ok,
         )
-    except LogClusterError as error:
-        speaker.failed(operation, value, error)
-        raise
     topic.grow(options.partitions)
     topic.is_created = True
-    speaker.ok(operation, value)
+    voice.ok(operation, value)
 
 
 class QuotaLiftingActor(Actor):
@@ -112,7 +110,7 @@ class AdministeringActor(Actor):
         }
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
         self.is_setting_quota = False
 
     async def work(self, client: Client, process: Process) -> None:
@@ -120,17 +118,6 @@ class AdministeringActor(Actor):
             await self.rest(process, self.pause_ms(self._options.interval_ms))
             if not self.is_stopping:
                 await self._actions[self.pick_weighted(self._options.actions)](client)
-
-    async def _do(self, name: str, value: Any, call: Awaitable[Any]) -> Any:
-        """One call whose result is not part of the history; None when it did not succeed."""
-        operation = self._voice.invoke(name, value)
-        try:
-            result = await call
-        except LogClusterError as error:
-            self._voice.failed(operation, value, error)
-            return None
-        self._voice.ok(operation, value)
-        return result
 
     def _pick(self, *, is_trimmed: bool = False) -> TopicState | None:
         topics = [topic for topic in self.ledger.usable_topics() if not is_trimmed or topic.options.is_trimmed]
@@ -156,7 +143,7 @@ class AdministeringActor(Actor):
         if topics:
             topic = self.rng.choice(topics)
             topic.is_deleted = True
-            await self._do("delete_topic", topic.name, client.admin.delete_topic(topic.name))
+            await change(self._voice, "delete_topic", topic.name, client.admin.delete_topic(topic.name))
 
     async def _create_partitions(self, client: Client) -> None:
         topic = self._pick()
@@ -164,7 +151,7 @@ class AdministeringActor(Actor):
             return
         count = self.rng.randint(len(topic.keys) + 1, self._options.partitions_max)
         value = {"topic": topic.name, "partitions": count}
-        facts = await self._do("create_partitions", value, client.admin.create_partitions(topic.name, count))
+        facts = await change(self._voice, "create_partitions", value, client.admin.create_partitions(topic.name, count))
         if facts is not None:
             topic.grow(len(facts.partitions))
 
@@ -178,7 +165,7 @@ class AdministeringActor(Actor):
         if self.rng.random() < 0.2:
             config["max.message.bytes"] = self.rng.choice([None, "4096", "20000"])
         value = {"topic": topic.name, "config": config}
-        await self._do("alter_topic", value, client.admin.alter_topic(topic.name, config))
+        await change(self._voice, "alter_topic", value, client.admin.alter_topic(topic.name, config))
 
     async def _alter_group_config(self, client: Client) -> None:
         """Of groups that need not exist; every broker has to know the same of them (metadata-divergence)."""
@@ -188,7 +175,7 @@ class AdministeringActor(Actor):
             "queue.delivery.count.limit": self.rng.choice([None, "1", "3"]),
         }
         value = {"group": group, "config": config}
-        await self._do("alter_group_config", value, client.admin.alter_group_config(group, config))
+        await change(self._voice, "alter_group_config", value, client.admin.alter_group_config(group, config))
 
     async def _alter_quotas(self, client: Client) -> None:
         """Of everybody: low enough to slow clients down now and then, and high enough for all to get through."""
@@ -200,7 +187,7 @@ class AdministeringActor(Actor):
         self.quota_keys.setdefault(key, {})[name] = None
         value = {"for": key._asdict(), "quota": quota}
         self.is_setting_quota = True
-        await self._do("alter_quotas", value, client.admin.set_quotas({key: quota}))
+        await change(self._voice, "alter_quotas", value, client.admin.set_quotas({key: quota}))
         self.is_setting_quota = False
 
     async def _delete_records(self, client: Client) -> None:
@@ -212,28 +199,12 @@ class AdministeringActor(Actor):
             return
         offset = self.rng.randint(1, state.read_next_offset)
         state.trimmed_offset = max(state.trimmed_offset, offset)
-        await self._do(
-            "delete_records",
-            {state.key: offset},
-            client.admin.delete_records({(topic.name, state.partition): offset}),
-        )
+        await delete_records(self._voice, client, topic.name, state.partition, offset)
 
     async def _elect_leaders(self, client: Client) -> None:
-        topic = self._pick()
-        if topic is not None:
-            partitions = [(topic.name, state.partition) for state in topic.keys]
-            value = {"keys": [state.key for state in topic.keys]}
-            await self._do("elect_leaders", value, client.admin.elect_leaders(partitions))
+        if (topic := self._pick()) is not None:
+            await elect_leaders(self._voice, client, topic.name, len(topic.keys))
 
     async def _list_offsets(self, client: Client) -> None:
-        topic = self._pick()
-        if topic is None:
-            return
-        voice = self._voice
-        operation = voice.invoke("list_offsets", {state.key: None for state in topic.keys}, spec="latest")
-        try:
-            offsets = await client.admin.list_offsets(topic.name, "latest")
-        except LogClusterError as error:
-            voice.refused(operation, operation.value, error)
-            return
-        voice.ok(operation, {f"{topic.name}-{index}": offset for index, offset in enumerate(offsets)})
+        if (topic := self._pick()) is not None:
+            await list_ends(self._voice, client, topic.name, len(topic.keys))

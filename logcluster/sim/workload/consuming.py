@@ -1,26 +1,25 @@
 """Consumers with manual assignment: they take some partitions, read in order, seek, and switch to other partitions.
 
-An `assign` records each partition's start position as the client resolved it, and everything up to the next `assign` is
-read in order. A failed poll may have consumed records without returning them, so the consumer is always reopened after
-one. A third of the assignments choose partitions with unread records (Jepsen's PollUnseen).
+A third of the assignments choose partitions with unread records (Jepsen's PollUnseen).
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, cast
 
-from logcluster.check.payload import corrupt_value, decode_or_mark, is_corrupt
 from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, Point
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.ledger import KeyState, Ledger, Operation, Speaker
+from logcluster.sim.workload.ledger import KeyState, Ledger
 from logcluster.sim.workload.options import ConsumerOptions
+from logcluster.workloads.consuming import poll, positions_of, read_assigned
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -32,37 +31,6 @@ EARLIEST_SHARE: Final = 0.12
 BATCHES_SHARE: Final = 0.25
 COLUMNS_SHARE: Final = 0.25
 REASSIGN_DELAY_MS: Final = 30
-
-
-def read_value(ledger: Ledger, record: ConsumerRecord) -> str:
-    """The value of a record for the history: a mark of corruption when anything differs from what was sent."""
-    value = decode_or_mark(record.value)
-    if is_corrupt(value):
-        return value
-    sent = ledger.sent.get(value)
-    if sent is None:
-        return value  # the checker says that nobody sent it
-    if record.key != sent.key:
-        return corrupt_value(f"the key of {value} is {record.key!r}, but {sent.key!r} was sent")
-    if sent.timestamp_ms is not None and record.timestamp_ms != sent.timestamp_ms:
-        return corrupt_value(f"the timestamp of {value} is {record.timestamp_ms}, but {sent.timestamp_ms} was sent")
-    if tuple(record.headers) != sent.headers:
-        return corrupt_value(f"the headers of {value} are {record.headers!r}, but {sent.headers!r} were sent")
-    return value
-
-
-def polled(ledger: Ledger, records: Sequence[ConsumerRecord]) -> dict[str, list[list[object]]]:
-    """A poll's value; notes in the ledger what was read."""
-    found: dict[str, list[list[object]]] = {}
-    for record in records:
-        key = ledger.note_read(record.topic, record.partition, record.offset)
-        found.setdefault(key, []).append([record.offset, read_value(ledger, record)])
-    return found
-
-
-def positions_of(consumer: Consumer) -> dict[str, int]:
-    """Where each partition goes on, as an `assign` names it."""
-    return {f"{name.topic}-{name.partition}": offset for name, offset in consumer.positions().items()}
 
 
 async def next_records(found: AsyncIterator[RecordColumns]) -> list[ConsumerRecord]:
@@ -78,7 +46,7 @@ class ConsumingActor(Actor):
         self._options = options
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
 
     async def work(self, client: Client, process: Process) -> None:
         # One connection serves some assignments; then the client is made again.
@@ -113,28 +81,26 @@ class ConsumingActor(Actor):
 
     async def _read(self, client: Client, keys: list[KeyState]) -> None:
         options = self._options
-        voice = self._voice
-        start = {(state.topic.name, state.partition): self._choose_start(state) for state in keys}
-        assign = voice.invoke("assign", {state.key: start[state.topic.name, state.partition] for state in keys})
-        try:
-            async with client.consumer(
-                *dict.fromkeys(state.topic.name for state in keys),
-                partitions=list(start),
-                start=start,
+
+        async def use(consumer: Consumer) -> None:
+            try:
+                await self._poll_some(consumer, self._voice)
+            finally:
+                self.look_at(consumer._scope)
+
+        with suppress(LogClusterError):
+            await read_assigned(
+                self._voice,
+                client,
+                {state.key: self._choose_start(state) for state in keys},
+                use,
                 isolation="read_committed" if options.isolation == "read_committed" else "read_uncommitted",
                 max_wait_ms=options.max_wait_ms,
                 partition_size_bytes_max=options.partition_size_bytes_max,
                 buffer_size_bytes=options.buffer_size_bytes,
-            ) as consumer:
-                voice.ok(assign, positions_of(consumer))
-                try:
-                    await self._poll_some(consumer, voice)
-                finally:
-                    self.look_at(consumer._scope)
-        except LogClusterError as error:
-            voice.refused(assign, assign.value, error)  # unless it had succeeded, and a poll failed
+            )
 
-    async def _poll_some(self, consumer: Consumer, voice: Speaker) -> None:
+    async def _poll_some(self, consumer: Consumer, voice: Voice) -> None:
         options = self._options
         way = self.rng.random()
         if way >= BATCHES_SHARE + COLUMNS_SHARE:
@@ -157,30 +123,20 @@ class ConsumingActor(Actor):
             await self._poll_with(consumer, voice, lambda: anext(generator))
 
     async def _poll_with(
-        self, consumer: Consumer, voice: Speaker, take: Callable[[], Awaitable[list[ConsumerRecord]]]
+        self, consumer: Consumer, voice: Voice, take: Callable[[], Awaitable[list[ConsumerRecord]]]
     ) -> None:
         for _ in range(self.rng.randint(1, self._options.polls_max)):
             if self.is_stopping:
                 return
             if self.rng.random() < self._options.seek_probability:
                 await self._seek(consumer, voice)
-            poll = voice.invoke("poll", {}, isolation=self._options.isolation)
-            try:
-                records = await take()
-            except LogClusterError as error:
-                voice.refused(poll, {}, error)
-                raise
-            voice.ok(poll, polled(self.ledger, records))
+            await poll(voice, take(), isolation=self._options.isolation)
 
-    async def _seek(self, consumer: Consumer, voice: Speaker) -> None:
+    async def _seek(self, consumer: Consumer, voice: Voice) -> None:
         """Move one partition to another place."""
         name = self.rng.choice(consumer.assignment)
         state = self.ledger.key_state(name.topic, name.partition)
         point = self._choose_start(state)
-        seek: Operation = voice.invoke("seek", {state.key: point})
-        try:
+        with voice.attempt("seek", {state.key: point}) as seek:
             await consumer.seek(point, partition=(name.topic, name.partition))
-        except LogClusterError as error:
-            voice.refused(seek, seek.value, error)
-            raise
         voice.ok(seek, {state.key: positions_of(consumer).get(state.key)})

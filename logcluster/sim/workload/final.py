@@ -13,21 +13,22 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.check.payload import encode
 from logcluster.client.client import Client
-from logcluster.client.consumer import Consumer
 from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.invariants.view import hosted_partitions
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.consuming import polled, positions_of
-from logcluster.sim.workload.ledger import KeyState, Ledger, SentRecord, Speaker, TopicState
+from logcluster.sim.workload.ledger import KeyState, Ledger, TopicState
+from logcluster.workloads.consuming import drain
+from logcluster.workloads.producing import send
+from logcluster.workloads.records import OutgoingRecord, SentRecord
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
     from logcluster.sim.world import World
 
 POLL_MS: Final = 200
-RECORDS_PER_POLL_MAX: Final = 500
 PROBE_DELIVERY_TIMEOUT_MS: Final = 2_000
 STRICT_MIN_ISR: Final = 2
 
@@ -46,7 +47,7 @@ class DrainingActor(Actor):
         """Partitions that are not read to their end, with how far they are."""
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
         self.missing = {state.key: "not checked yet" for state in _promised_keys(self.ledger)}
 
     async def work(self, client: Client, process: Process) -> None:
@@ -59,9 +60,7 @@ class DrainingActor(Actor):
             except LogClusterError as error:
                 unknown |= {state.key: f"{type(error).__name__}: {error.message}" for state in topic.keys}
         if targets:
-            await self._read(
-                client, [state for topic in topics for state in topic.keys if state.key in targets], targets
-            )
+            await drain(self._voice, client, targets, self._note_missing)
         self.missing = unknown
         if unknown:
             await process.clock.sleep_ms(POLL_MS)
@@ -81,25 +80,9 @@ class DrainingActor(Actor):
             for state, end in zip(topic.keys, ends, strict=False)
         }
 
-    async def _read(self, client: Client, states: list[KeyState], targets: dict[str, int]) -> None:
-        voice = self._voice
-        assign = voice.invoke("assign", {state.key: "earliest" for state in states}, drain=True)
-        try:
-            async with client.consumer(
-                *dict.fromkeys(state.topic.name for state in states),
-                partitions=[(state.topic.name, state.partition) for state in states],
-                start="earliest",
-                isolation="read_committed",
-                max_wait_ms=POLL_MS,
-            ) as consumer:
-                voice.ok(assign, positions_of(consumer))
-                while not self._has_passed(consumer, targets):
-                    await self._poll(consumer, voice)
-                # Also of partitions where nothing was: they have been drained, too.
-                voice.ok(voice.invoke("poll", {}, drain=True), {key: [] for key in targets})
-        except LogClusterError as error:
-            voice.refused(assign, assign.value, error)
-            raise
+    def _note_missing(self, missing: dict[str, str]) -> bool:
+        self.missing = missing
+        return True  # the driver replaces a reader that is stuck
 
     async def _note_retention(self, client: Client, topic: TopicState) -> None:
         """What retention deleted nobody has asked for; tell the checker where the logs begin.
@@ -125,24 +108,6 @@ class DrainingActor(Actor):
             default=0,
         )
 
-    async def _poll(self, consumer: Consumer, voice: Speaker) -> None:
-        poll = voice.invoke("poll", {}, drain=True)
-        try:
-            records = await consumer.read(RECORDS_PER_POLL_MAX, timeout_ms=POLL_MS)
-        except LogClusterError as error:
-            voice.refused(poll, {}, error)
-            raise
-        voice.ok(poll, polled(self.ledger, records))
-
-    def _has_passed(self, consumer: Consumer, targets: dict[str, int]) -> bool:
-        positions = positions_of(consumer)
-        self.missing = {
-            key: f"at {positions.get(key)} of {target}"
-            for key, target in targets.items()
-            if positions.get(key, -1) < target
-        }
-        return not self.missing
-
 
 class ProbingActor(Actor):
     """Writes one record to every partition with `acks=all`, and then sets `is_complete`."""
@@ -162,25 +127,24 @@ class ProbingActor(Actor):
             TaskScope(self.name, on_fault=self.note_fault) as scope,
         ):
             for state in states:
-                scope.spawn(self._write(producer, process, state, self.speaker()), name=state.key)
+                scope.spawn(self._write(producer, process, state, self.voice()), name=state.key)
             while self.missing:
                 await process.clock.sleep_ms(20)
         self.is_complete = self.is_stopping = True
 
-    async def _write(self, producer: Producer, process: Process, state: KeyState, voice: Speaker) -> None:
+    async def _write(self, producer: Producer, process: Process, state: KeyState, voice: Voice) -> None:
         while not state.topic.is_deleted:
             self._sent_count += 1
             value = f"{self.name}-{self._sent_count}"
             self.ledger.sent[value] = SentRecord(None, None, ())
-            send = voice.invoke("send", [state.key, None, value], acks="all", idempotent=True)
             try:
-                ack = await producer.send(state.topic.name, encode(value), partition=state.partition)
+                ack = await send(
+                    voice, producer, OutgoingRecord(value, encode(value)), state.topic.name, state.partition
+                )
             except LogClusterError as error:
-                voice.failed(send, send.value, error)
                 self.missing[state.key] = f"{type(error).__name__}: {error.message}"
                 await process.clock.sleep_ms(50)
                 continue
-            voice.ok(send, [state.key, ack.offset, value])
             self.ledger.note_acked(ack.topic, ack.partition, ack.offset)
             break
         self.missing.pop(state.key, None)

@@ -19,7 +19,6 @@ from logcluster.core.coordinators.groups.group import Group
 from logcluster.model.errors import LogClusterError
 from logcluster.node.groups import Groups
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.consuming import read_value
 from logcluster.sim.workload.group_ledger import GroupLedger, WatchedCommits
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import GroupMemberOptions
@@ -146,11 +145,7 @@ class GroupActor(Actor):
         super().kill(reason)
 
     def _note(self, consumer: GroupConsumer, records: list[ConsumerRecord]) -> None:
-        for record in records:
-            self.ledger.note_read(record.topic, record.partition, record.offset)
-            value = read_value(self.ledger, record)
-            if value.startswith("corrupt"):
-                self.ledger.find("corrupt-read", f"{self.name} in a group: {value}", "history")
+        self.ledger.received_in_group(self.name, records)
         self.ledger.count("group-read", "ok")
 
 

@@ -30,11 +30,13 @@ from logcluster.rpc.channels import ChannelPool
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.expensive import ExpensiveRequests
 from logcluster.sim.workload.garbage import make_garbage
-from logcluster.sim.workload.ledger import KeyState, Ledger, Operation, SentRecord
+from logcluster.sim.workload.ledger import KeyState, Ledger
 from logcluster.sim.workload.options import HostileOptions
 from logcluster.sim.workload.peek import peek
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 from logcluster.wire.status import error_from_detail
+from logcluster.workloads.records import SentRecord
+from logcluster.workloads.voice import Operation
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -86,8 +88,8 @@ class HostileActor(Actor):
         """Survives the process: a repetition may come from the network long after its sender has died."""
 
     def begin(self) -> None:
-        self._voice = self.speaker()
-        self._reader = self.speaker()
+        self._voice = self.voice()
+        self._reader = self.voice()
         self._identities: dict[str, Identity] = {}
 
     async def work(self, client: Client, process: Process) -> None:
@@ -259,7 +261,7 @@ class HostileActor(Actor):
 
     def _failed(self, operations: list[Operation], error: LogClusterError) -> None:
         for operation in operations:
-            self._voice.failed(operation, operation.value, error)
+            self._voice.failed(operation, error)
 
     def _succeeded(self, operations: list[Operation], state: KeyState, base_offset: int) -> None:
         for index, operation in enumerate(operations):
@@ -314,7 +316,7 @@ class HostileActor(Actor):
     async def _peek(self, state: KeyState) -> None:
         facts = await self._facts(state)
         problem = await peek(
-            self._stubs(facts.leader_id or 0), state, self.ledger, self._reader, self.rng, timeout_ms=CALL_TIMEOUT_MS
+            self._stubs(facts.leader_id or 0), state, self._reader, self.rng, timeout_ms=CALL_TIMEOUT_MS
         )
         if problem is not None:
             self._find("read-beyond-high-watermark", problem)

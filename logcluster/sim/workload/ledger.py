@@ -1,109 +1,23 @@
-"""The ledger of a workload: the recorded history, the open operations, and the known topics and offsets.
+"""The ledger of a workload: the recorded history, and the known topics and offsets.
 
 The ledger belongs to the driver, because a killed client process runs no more code but its open operations still need
-the outcome `info`. An operation is open until it has exactly one outcome. `fail` is recorded only for an error which
-guarantees that nothing was applied (`LogClusterError.definite`, guarantee P9). After `info`, the logical process is
-retired and the client continues as a new one (Jepsen's rule).
+the outcome `info`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 from logcluster.check.history import EventType, Recorder
-from logcluster.model.errors import LogClusterError, UnknownServerError
+from logcluster.check.payload import is_corrupt
+from logcluster.client.records import ConsumerRecord
 from logcluster.sim.findings import Finding, Source
 from logcluster.sim.workload.exemptions import is_exempt
 from logcluster.sim.workload.options import TopicOptions
-
-
-@dataclass(slots=True)
-class Operation:
-    """An invocation that has no outcome yet."""
-
-    invoked: int
-    process: str
-    name: str
-    value: Any
-    """What it comes to if nobody ever says how it ended."""
-    meta: dict[str, Any] = field(default_factory=dict)
-    """Further meta of its end, whatever that is."""
-    outcome_if_abandoned: EventType = "info"
-    """`fail` as long as it can certainly not take effect without another step of its client."""
-
-
-class Speaker:
-    """A sequential source of history events, such as one loop of a client. Its logical process changes after each
-    `info`.
-
-    Args:
-        client: the client's permanent name.
-    """
-
-    def __init__(self, ledger: Ledger, client: str) -> None:
-        self.client = client
-        self._ledger = ledger
-        self._recorder = ledger.recorder
-        self._process = self._recorder.new_process(client)
-        self._open: dict[int, Operation] = {}
-
-    def invoke(self, name: str, value: Any, **meta: Any) -> Operation:
-        """An operation begins; record it before anything of it can take effect."""
-        invoked = self._recorder.invoke(self._process, self.client, name, value, **meta)
-        operation = self._open[invoked] = Operation(invoked, self._process, name, value)
-        self._ledger.count(name, "invoke")
-        return operation
-
-    def ok(self, operation: Operation, value: Any, **meta: Any) -> None:
-        """It was applied."""
-        self._close(operation, "ok", value, None, meta)
-
-    def failed(self, operation: Operation, value: Any, error: LogClusterError, **meta: Any) -> None:
-        """It ended with an error: `fail` when that is definite, otherwise `info`."""
-        outcome: EventType = "fail" if error.definite else "info"
-        self._close(operation, outcome, value, self._describe(operation, error), meta)
-
-    def doubted(self, operation: Operation, error: LogClusterError) -> None:
-        """It ended with an error that says nothing about this operation alone: `info`."""
-        self._close(operation, "info", operation.value, self._describe(operation, error), {})
-
-    def refused(self, operation: Operation, value: Any, error: LogClusterError, **meta: Any) -> None:
-        """A call that changes nothing did not succeed, for whatever reason: `fail`."""
-        self._close(operation, "fail", value, self._describe(operation, error), meta)
-
-    def taken_back(self, operation: Operation, value: Any) -> None:
-        """The client itself did not go through with it: `fail`."""
-        self._close(operation, "fail", value, None, {})
-
-    def abandon(self, reason: str) -> int:
-        """Nobody will learn the outcome of what is open: `info`; returns how many there were."""
-        operations = list(self._open.values())
-        for operation in operations:
-            self._close(operation, operation.outcome_if_abandoned, operation.value, reason, {})
-        return len(operations)
-
-    @property
-    def open_count(self) -> int:
-        return len(self._open)
-
-    def _describe(self, operation: Operation, error: LogClusterError) -> str:
-        """The error as the history names it. That something failed that should not is also a finding."""
-        text = f"{type(error).__name__}: {error.message}"
-        if isinstance(error, UnknownServerError):
-            self._ledger.find("internal-error", f"{self.client}: {operation.name} {operation.value}: {text}", "crash")
-        return text
-
-    def _close(
-        self, operation: Operation, outcome: EventType, value: Any, error: str | None, meta: dict[str, Any]
-    ) -> None:
-        if self._open.pop(operation.invoked, None) is None:
-            return  # abandoned: it has its outcome
-        self._recorder.complete(operation.invoked, outcome, value, error, **operation.meta, **meta)
-        self._ledger.count(operation.name, outcome)
-        if outcome == "info" and operation.process == self._process:
-            self._process = self._recorder.new_process(self.client)
+from logcluster.workloads.records import SentRecord, verified_value
+from logcluster.workloads.voice import Operation, Voice
 
 
 @dataclass(slots=True)
@@ -151,16 +65,6 @@ class TopicState:
             self.keys.append(KeyState(topic=self, partition=index, key=f"{self.name}-{index}"))
 
 
-@dataclass(frozen=True, slots=True)
-class SentRecord:
-    """The fields of a sent record other than its value, for comparison with what is read."""
-
-    key: bytes | None
-    timestamp_ms: int | None
-    """None: the client chose."""
-    headers: tuple[tuple[str, bytes], ...]
-
-
 class Ledger:
     """The state that the clients of one workload share.
 
@@ -181,6 +85,20 @@ class Ledger:
         self.disk_damage = False
         """Which faults there were; see `exemptions`."""
         self.read_record_count = 0
+
+    def voice(self, client: str) -> Voice:
+        """Return a new voice of a client."""
+        return Voice(_ClientHistory(self, client))
+
+    def received(self, record: ConsumerRecord) -> str:
+        """Note that a record was read. Return its value, or a mark of corruption."""
+        self.note_read(record.topic, record.partition, record.offset)
+        return verified_value(record, self.sent.get)
+
+    def received_in_group(self, member: str, records: Iterable[ConsumerRecord]) -> None:
+        """Note the records of a group member, and report corrupt ones, because its polls are not in the history."""
+        for value in filter(is_corrupt, map(self.received, records)):
+            self.find("corrupt-read", f"{member} in a group: {value}", "history")
 
     def count(self, name: str, outcome: str) -> None:
         label = f"{name}.{outcome}"
@@ -241,11 +159,43 @@ class Ledger:
         state.acked_next_offset = max(state.acked_next_offset, offset + 1)
         state.committed_next_offset = max(state.committed_next_offset, offset + 1)
 
-    def note_read(self, topic: str, partition: int, offset: int) -> str:
-        """A record at `offset` was read; returns the partition's key."""
+    def note_read(self, topic: str, partition: int, offset: int) -> None:
+        """A record at `offset` was read."""
         state = self.key_state(topic, partition)
         self.read_record_count += 1
         if offset >= state.read_next_offset:
             state.read_next_offset = offset + 1
             state.committed_next_offset = max(state.committed_next_offset, offset + 1)
-        return state.key
+
+
+@dataclass(frozen=True, slots=True)
+class _ClientHistory:
+    """The ledger as the `History` of one client."""
+
+    ledger: Ledger
+    client: str
+
+    def new_process(self) -> str:
+        return self.ledger.recorder.new_process(self.client)
+
+    def append(
+        self, process: str, kind: EventType, f: str, value: Any, error: str | None = None, /, **meta: Any
+    ) -> int:
+        recorder = self.ledger.recorder
+        if kind == "invoke":
+            recorder.invoke(process, self.client, f, value, **meta)
+        else:
+            # The recorder requires an invocation for a mark too.
+            invoked = meta.pop("invoked") if "invoked" in meta else self.append(process, "invoke", f, {}, **meta)
+            recorder.complete(invoked, kind, value, error, **meta)
+        self.ledger.count(f, kind)
+        return len(recorder.events) - 1
+
+    def flush(self) -> None:
+        """The ledger survives its clients."""
+
+    def internal_error(self, operation: Operation, text: str) -> None:
+        self.ledger.find("internal-error", f"{self.client}: {operation.f} {operation.value}: {text}", "crash")
+
+    def received(self, record: ConsumerRecord) -> str:
+        return self.ledger.received(record)

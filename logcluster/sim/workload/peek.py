@@ -14,18 +14,17 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.record.batch import decode_records
 from logcluster.record.header import iterate_headers
-from logcluster.sim.workload.consuming import polled
-from logcluster.sim.workload.ledger import KeyState, Ledger, Speaker
+from logcluster.sim.workload.ledger import KeyState
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 from logcluster.wire.status import error_from_detail
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.voice import Voice
 
 AHEAD_MAX: Final = 20
 """How far beyond the known end a fetch may begin."""
 
 
-async def peek(
-    stubs: Stubs, state: KeyState, ledger: Ledger, reader: Speaker, rng: random.Random, *, timeout_ms: int
-) -> str | None:
+async def peek(stubs: Stubs, state: KeyState, reader: Voice, rng: random.Random, *, timeout_ms: int) -> str | None:
     """Fetch once; returns what is wrong with the answer, or None."""
     name, partition = state.topic.name, state.partition
     offset = max(0, state.committed_next_offset + rng.randint(-AHEAD_MAX, 2))
@@ -46,9 +45,9 @@ async def peek(
             raise error_from_detail(answer.error)
         records = [record for record in _records(name, partition, answer) if record.offset >= offset]
     except LogClusterError as error:
-        reader.refused(poll, {}, error)
+        reader.refused(poll, error)
         return None
-    reader.ok(poll, polled(ledger, records))
+    reader.ok(poll, polled(reader, records))
     beyond = [record.offset for record in records if record.offset >= answer.high_watermark]
     if beyond:
         return f"{state.key}: offsets {beyond[:5]} with the high watermark at {answer.high_watermark}"

@@ -1,8 +1,7 @@
 """Producers that send single records and wait, or send bursts without waiting, with every `acks` setting.
 
-A `send` is recorded at the instant when the client accepts the record, before the loop can transmit it, because the
-chosen partition is known only then. The value identifies its sender and carries a checksum. The key, timestamp and
-headers are stored in the ledger for comparison with what consumers receive.
+A value identifies its sender and carries a checksum. The key, timestamp and headers are stored in the ledger for
+comparison with what consumers receive.
 """
 
 from __future__ import annotations
@@ -12,13 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.check.payload import encode
 from logcluster.client.client import Client
-from logcluster.client.futures import RecordFuture
 from logcluster.client.producer import Producer
-from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.ledger import Ledger, Operation, SentRecord, Speaker, TopicState
+from logcluster.sim.workload.ledger import Ledger, TopicState
 from logcluster.sim.workload.options import ProducerOptions
+from logcluster.workloads.producing import PendingSend, can_choose_partition, send_many, send_nowait, settle
+from logcluster.workloads.records import OutgoingRecord, SentRecord
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.client.records import RecordAck
@@ -51,8 +51,8 @@ class ProducingActor(Actor):
         self._meta = {"acks": options.acks, "idempotent": options.idempotent}
 
     def begin(self) -> None:
-        self._single = self.speaker()
-        self._burst = self.speaker()
+        self._single = self.voice()
+        self._burst = self.voice()
 
     async def work(self, client: Client, process: Process) -> None:
         options = self._options
@@ -90,7 +90,7 @@ class ProducingActor(Actor):
             self._rounds += 1
             sent = self._send(producer, process, topic, self._single)
             if sent is not None:
-                await self._settle(self._single, *sent)
+                self._note(await settle(self._single, *sent))
 
     async def _send_bursts(self, producer: Producer, process: Process, scope: TaskScope) -> None:
         share = self._options.burst_probability
@@ -107,28 +107,17 @@ class ProducingActor(Actor):
             sent = [self._send(producer, process, topic, self._burst) for _ in range(count)]
             scope.spawn(self._settle_burst([one for one in sent if one is not None]), name="burst")
 
-    async def _settle_burst(self, sent: list[tuple[Operation, RecordFuture]]) -> None:
+    async def _settle_burst(self, sent: list[PendingSend]) -> None:
         for operation, future in sent:
-            await self._settle(self._burst, operation, future)
+            self._note(await settle(self._burst, operation, future))
 
     async def _send_many(self, producer: Producer, topic: TopicState, count: int) -> None:
-        """The bulk call; when some records are lost it does not say which, so then all are in doubt."""
         state = self.rng.choice(topic.keys)
-        values = [self._new_value() for _ in range(count)]
-        payloads = [encode(value, self.rng.choice(_SIZES_BYTES[self._options.sizes])) for value in values]
-        for value in values:
-            self.ledger.sent[value] = SentRecord(None, None, ())
-        speaker = self.speaker()  # it runs beside the bursts, and may wait while they do not
-        operations = [speaker.invoke("send", [state.key, None, value], **self._meta) for value in values]
-        try:
-            acks = await producer.send_many(topic.name, payloads, partition=state.partition)
-        except LogClusterError as error:
-            for operation in operations:
-                speaker.doubted(operation, error)
-        else:
-            for operation, ack in zip(operations, acks, strict=True):
-                self._acked(speaker, operation, ack)
-        self.release(speaker)
+        records = [self._make(self._new_value(), SentRecord(None, None, ())) for _ in range(count)]
+        voice = self.voice()
+        for ack in await send_many(voice, producer, records, topic.name, state.partition, **self._meta):
+            self._note(ack)
+        self.release(voice)
 
     # -- one record -----------------------------------------------------------------------------------------------
 
@@ -136,9 +125,7 @@ class ProducingActor(Actor):
         topics = self.ledger.usable_topics()
         return self.rng.choice(topics) if topics else None
 
-    def _send(
-        self, producer: Producer, process: Process, topic: TopicState, speaker: Speaker
-    ) -> tuple[Operation, RecordFuture] | None:
+    def _send(self, producer: Producer, process: Process, topic: TopicState, voice: Voice) -> PendingSend | None:
         """Give one record to the client and write down where it goes; None when the client did not take it."""
         value = self._new_value()
         rng = self.rng
@@ -148,42 +135,21 @@ class ProducingActor(Actor):
             headers=(("id", value.encode()),) if rng.random() < self._options.header_probability else (),
         )
         # A partition that is not the client's choice is known even while the client does not know the topic yet.
-        is_chosen_here = not producer_knows(producer, topic.name) or rng.random() < 0.2
+        is_chosen_here = not can_choose_partition(producer, topic.name) or rng.random() < 0.2
         partition = rng.randrange(len(topic.keys)) if is_chosen_here else None
-        payload = encode(value, rng.choice(_SIZES_BYTES[self._options.sizes]))
-        self.ledger.sent[value] = record
-        try:
-            future = producer.send_nowait(
-                topic.name, payload, record.key, record.headers, partition, record.timestamp_ms
-            )
-        except LogClusterError as error:
-            key = f"{topic.name}-{partition or 0}"
-            operation = speaker.invoke("send", [key, None, value], **self._meta)
-            speaker.failed(operation, [key, None, value], error)
-            return None
-        index = partition if partition is not None else future._batch.partition
-        key = self.ledger.key_state(topic.name, index).key
-        return speaker.invoke("send", [key, None, value], **self._meta), future
+        sent = send_nowait(voice, producer, self._make(value, record), topic.name, partition, **self._meta)
+        if sent is not None and partition is None:
+            topic.grow(sent[1]._batch.partition + 1)  # the client may be the first to know of a new partition
+        return sent
+
+    def _make(self, value: str, fields: SentRecord) -> OutgoingRecord:
+        self.ledger.sent[value] = fields
+        return OutgoingRecord(value, encode(value, self.rng.choice(_SIZES_BYTES[self._options.sizes])), *fields)
 
     def _new_value(self) -> str:
         self._sent_count += 1
         return f"{self.name}-{self._sent_count}"
 
-    async def _settle(self, speaker: Speaker, operation: Operation, future: RecordFuture) -> None:
-        try:
-            ack = await future
-        except LogClusterError as error:
-            speaker.failed(operation, operation.value, error)
-        else:
-            self._acked(speaker, operation, ack)
-
-    def _acked(self, speaker: Speaker, operation: Operation, ack: RecordAck) -> None:
-        key = f"{ack.topic}-{ack.partition}"
-        speaker.ok(operation, [key, ack.offset if ack.offset >= 0 else None, operation.value[2]])
-        if self._options.acks == "all" and ack.offset >= 0:
+    def _note(self, ack: RecordAck | None) -> None:
+        if ack is not None and self._options.acks == "all" and ack.offset >= 0:
             self.ledger.note_acked(ack.topic, ack.partition, ack.offset)
-
-
-def producer_knows(producer: Producer, topic: str) -> bool:
-    """Whether a record without a partition gets one at once."""
-    return topic in producer._routes

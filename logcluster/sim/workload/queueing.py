@@ -12,21 +12,17 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.client import Client
-from logcluster.client.connections import call
 from logcluster.client.queue.delivery import Delivery
-from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.queue import Queue
 from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
-from logcluster.model.errors import LogClusterError
 from logcluster.node.queues import Queues as QueuesComponent
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.consuming import read_value
-from logcluster.sim.workload.ledger import Ledger, Speaker
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.queue_options import QueueOptions, QueueWorkerOptions
-from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
-from logcluster.wire.status import error_from_detail
+from logcluster.workloads.queueing import JobRecorder
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.broker.queues.partition_driver import QueuePartitionDriver
@@ -40,7 +36,6 @@ QUEUE_GROUP: Final = "queue-0"
 POLL_MS: Final = 200
 HURRIED_RECORDS_MAX: Final = 500
 RELEASE_DELAYS_MS: Final = (None, None, 0, 50, 700)
-NS_PER_MS: Final = 1_000_000
 LATE_MS: Final = 2_000
 """Longer than any delay that workers or the policy ask for."""
 
@@ -51,92 +46,6 @@ class QueueBook:
 
     options: QueueOptions
     is_configured: bool = False
-
-
-class JobRecorder:
-    """Records a worker's deliveries and settlements in the history.
-
-    Args:
-        is_ordered: whether the queue keeps records with the same key in order.
-    """
-
-    def __init__(self, ledger: Ledger, voice: Speaker, group: str, *, is_ordered: bool) -> None:
-        self._ledger = ledger
-        self._voice = voice
-        self._group = group
-        self._is_ordered = is_ordered
-
-    def delivered(self, session: str, deliveries: Sequence[Delivery]) -> None:
-        """The worker has been given these."""
-        by_lease: dict[Lease, list[Delivery]] = {}
-        for delivery in deliveries:
-            by_lease.setdefault(delivery._lease, []).append(delivery)
-        for lease, together in by_lease.items():
-            mark = self._voice.invoke(
-                "deliver",
-                {},
-                group=self._group,
-                session=session,
-                delivery_count=lease.delivery_count,
-                failure_count=lease.failure_count,
-                leader_epoch=lease.leader_epoch,
-                asked_ns=lease.asked_ms * NS_PER_MS,
-            )
-            records: list[list[object]] = []
-            for delivery in together:
-                self._ledger.note_read(delivery.topic, delivery.partition, delivery.offset)
-                record: list[object] = [delivery.offset, read_value(self._ledger, delivery)]
-                if self._is_ordered:
-                    record.append(None if delivery.key is None else delivery.key.hex())
-                records.append(record)
-            self._voice.ok(mark, {f"{lease.place.topic}-{lease.place.partition}": records})
-
-    async def settle(self, session: str, delivery: Delivery, outcome: str, *, delay_ms: int | None = None) -> bool:
-        """Say how a delivery ended; whether that was done.
-
-        Args:
-            outcome: accept, release, reject or renew.
-            delay_ms: of a release.
-        """
-        lease, voice = delivery._lease, self._voice
-        value = {f"{delivery.topic}-{delivery.partition}": [delivery.offset]}
-        operation = voice.invoke(
-            "settle", value, group=self._group, session=session, kind=outcome, delivery_count=delivery.delivery_count
-        )
-        try:
-            if outcome == "accept":
-                await delivery.ack()
-            elif outcome == "release":
-                await delivery.nack(delay_ms=delay_ms, reason="it failed")
-            elif outcome == "reject":
-                await delivery.reject(reason="nobody can do it")
-            else:
-                await delivery.renew()
-        except LogClusterError as error:
-            voice.failed(operation, value, error)
-            return False
-        voice.ok(operation, value, leader_epoch=lease.settled_epoch)
-        return True
-
-    async def accept_directly(self, client: Client, session: str, delivery: Delivery, *, leader_id: int) -> None:
-        """Send an accept whatever was said of the delivery before, as clients of release 0.2.0 do."""
-        value = {f"{delivery.topic}-{delivery.partition}": [delivery.offset]}
-        count, voice = delivery.delivery_count, self._voice
-        operation = voice.invoke(
-            "settle", value, group=self._group, session=session, kind="accept", delivery_count=count
-        )
-        request = pb.SettleRecordsRequest(group=self._group, session_id=session)
-        request.partitions.add(topic=delivery.topic, partition=delivery.partition).settlements.add(
-            offsets=[delivery.offset], delivery_count=count, kind=pb.SETTLEMENT_KIND_ACCEPT
-        )
-        stub = client._open().connections.stubs(leader_id).queues
-        [result] = (await call(stub.SettleRecords, request, timeout_ms=LATE_MS)).partitions
-        if result.refused or result.HasField("error"):
-            voice.failed(
-                operation, value, error_from_detail(result.refused[0].error if result.refused else result.error)
-            )
-        else:
-            voice.ok(operation, value, leader_epoch=result.leader_epoch)
 
 
 class QueueActor(Actor):
@@ -157,9 +66,7 @@ class QueueActor(Actor):
         """Nothing fails any more, and nobody idles."""
 
     def begin(self) -> None:
-        self._job_recorder = JobRecorder(
-            self.ledger, self.speaker(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered
-        )
+        self._job_recorder = JobRecorder(self.voice(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered)
 
     async def work(self, client: Client, process: Process) -> None:
         book = self._book
@@ -264,7 +171,7 @@ class QueueEnd:
                 self._ledger.count("queue-retry", "ok")
                 queue.decide(late, "retry", lambda _refused, _error: None)
 
-    def note(self, voice: Speaker, letters: Sequence[DeadLetter]) -> None:
+    def note(self, voice: Voice, letters: Sequence[DeadLetter]) -> None:
         """Write down what became of the records: dropped ones as the leaders know, the others as their letters say."""
         value: dict[str, dict[str, object]] = {}
         for state in self._ledger.topics[self._options.topic].keys:

@@ -19,9 +19,11 @@ from logcluster.client.records import ConsumerRecord, RecordAck
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError, ProducerFenced, TransactionAborted, UnsupportedVersion
 from logcluster.sim.workload.actor import Actor
-from logcluster.sim.workload.consuming import polled
-from logcluster.sim.workload.ledger import Ledger, SentRecord, Speaker
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import LinkOptions, TransferOptions
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.records import SentRecord
+from logcluster.workloads.voice import Voice
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -51,7 +53,7 @@ class TransactionNote:
         about: the meta of the operation.
     """
 
-    def __init__(self, ledger: Ledger, voice: Speaker, **about: Any) -> None:
+    def __init__(self, ledger: Ledger, voice: Voice, **about: Any) -> None:
         self._ledger = ledger
         self._voice = voice
         self._steps: list[Any] = []
@@ -92,11 +94,11 @@ class TransactionNote:
 
     def taken_back(self) -> None:
         """It was aborted, or nobody had asked for its commit."""
-        self._voice.taken_back(self._operation, self._steps)
+        self._voice.refused(self._operation)
 
     def failed(self, error: LogClusterError) -> None:
         """Its commit ended with an error."""
-        self._voice.failed(self._operation, self._steps, error)
+        self._voice.failed(self._operation, error)
 
 
 class TransactingActor(Actor):
@@ -109,7 +111,7 @@ class TransactingActor(Actor):
         self._sent_count = 0
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
 
     async def work(self, client: Client, process: Process) -> None:
         self._instance_count += 1
@@ -130,7 +132,7 @@ class TransactingActor(Actor):
             await self.rest(process, UPGRADE_PAUSE_MS)  # until every node has been restarted
             raise
         except LogClusterError as error:
-            self._voice.failed(start, self._transactional_id, error)
+            self._voice.failed(start, error)
             raise
 
     @property
@@ -300,7 +302,7 @@ class LinkActor(TransactingActor):
             max_wait_ms=READ_MS,
         )
         assert isinstance(consumer, GroupConsumer)
-        reader = self.speaker()
+        reader = self.voice()
         reader.ok(reader.invoke("subscribe", [self._progress.source]), [self._progress.source])
         async with consumer:
             transactions = self.rng.randint(1, self._options.transactions_max)
@@ -311,7 +313,7 @@ class LinkActor(TransactingActor):
         self.release(reader)
 
     async def _process(
-        self, producer: Producer, consumer: GroupConsumer, reader: Speaker, process: Process, about: dict[str, Any]
+        self, producer: Producer, consumer: GroupConsumer, reader: Voice, process: Process, about: dict[str, Any]
     ) -> None:
         note = TransactionNote(self.ledger, self._voice, **about, chain=CHAIN)
         transaction = producer.transaction(consumer)
@@ -326,7 +328,7 @@ class LinkActor(TransactingActor):
                 except LogClusterError:
                     is_read = False  # and will not be by this consumer
                     raise
-                found = polled(self.ledger, records)
+                found = polled(reader, records)
                 reader.ok(reader.invoke("poll", {}), found)
                 await self._write(transaction, note, records, found, process)
                 if found and self.rng.random() < OFFSETS_EARLY_SHARE and not self.is_hurrying:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
+from logcluster.check.exemptions import without_topics
 from logcluster.check.history import Event, Recorder
 from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.model.errors import LogClusterError
@@ -26,7 +27,6 @@ from logcluster.sim.workload.administering import AdministeringActor, QuotaLifti
 from logcluster.sim.workload.consuming import ConsumingActor
 from logcluster.sim.workload.crowding import CrowdingActor
 from logcluster.sim.workload.echoing import EchoingActor
-from logcluster.sim.workload.exemptions import without_topics
 from logcluster.sim.workload.final import DrainingActor, ProbingActor
 from logcluster.sim.workload.group_ledger import GroupLedger
 from logcluster.sim.workload.grouping import GroupActor
@@ -39,7 +39,7 @@ from logcluster.sim.workload.kafka.grouping import KafkaGroupActor
 from logcluster.sim.workload.kafka.options import KafkaOptions
 from logcluster.sim.workload.kafka.producing import KafkaProducingActor
 from logcluster.sim.workload.kafka.transferring import KafkaTransferringActor
-from logcluster.sim.workload.ledger import Ledger, Speaker
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.moving import MovingActor, UnthrottlingActor
 from logcluster.sim.workload.offset_watching import OffsetWatchingActor
 from logcluster.sim.workload.options import GroupMemberOptions, TransactionOptions, WorkloadOptions
@@ -331,7 +331,7 @@ class Workload:
 
     async def _create_topics(self, process: Process) -> None:
         actor = Actor(self.world, self.ledger, self._rng, "setup")
-        voice = actor.speaker()
+        voice = actor.voice()
         deadline_ms = self.world.now_ms + PREPARE_TIMEOUT_MS
         async with self.world.connect(process, options=actor.options) as client:
             for options in self.options.all_topics:
@@ -514,7 +514,7 @@ class Workload:
             reader.kill("the time limit for reading dead letters expired")
             if not end.left() or self.world.now_ms >= deadline_ms:
                 break  # otherwise a producer that took long has written something meanwhile
-        end.note(Speaker(self.ledger, "queue-end"), reader.letters)
+        end.note(self.ledger.voice("queue-end"), reader.letters)
 
     async def drain(self, timeout_ms: int = 60_000) -> list[Finding]:
         """Read every partition from its beginning to its end; a finding for each that could not be read in time."""

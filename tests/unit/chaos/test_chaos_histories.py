@@ -10,17 +10,11 @@ from typing import Any
 
 import pytest
 
-from chaos.histories import (
-    check_history,
-    events_of,
-    incidents,
-    merge,
-    missing_rights,
-    promised_ends,
-    without_topics,
-)
-from chaos.workloads.recording import HistoryWriter, Voice
+from chaos.histories import check_history, events_of, incidents, merge, missing_rights, promised_ends
+from chaos.workloads.recording import HistoryWriter
+from logcluster.check.exemptions import without_topics
 from logcluster.check.history import Event, HistoryFormatError, read_history
+from logcluster.workloads.voice import Voice
 
 
 def send(t_ns: int, index: int, kind: str, value: str, offset: int | None = None, **more: Any) -> dict[str, Any]:

@@ -14,8 +14,9 @@ from chaos.operations.restored import Backup, drained_values, inherited_history
 from chaos.roles import ClusterState
 from chaos.runner import Run
 from chaos.scenario import AddBroker, Clients, Command, Decommission, Fault, Scenario, ScenarioError, Topic, load, parse
-from chaos.workloads.recording import HistoryWriter, Voice
+from chaos.workloads.recording import HistoryWriter
 from logcluster.check.history import write_history
+from logcluster.workloads.voice import Voice
 
 
 class Restore:

@@ -10,13 +10,16 @@ import pytest
 
 from chaos.histories import merge
 from chaos.workloads.doubts import DoubtfulCalls
-from chaos.workloads.recording import HistoryWriter, Voice
-from chaos.workloads.records import RecordMaker, companions_of, names_of, polled, read_value
+from chaos.workloads.recording import HistoryWriter
+from chaos.workloads.records import RecordMaker, companions_of
 from logcluster.check.history import Event, read_history
 from logcluster.check.payload import is_corrupt
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidRecord, LogClusterError, RequestTimedOut, UnknownServerError
 from logcluster.runtime.clock import SystemClock
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.records import names_of, verified_value
+from logcluster.workloads.voice import Voice
 
 
 @pytest.fixture
@@ -121,7 +124,7 @@ def maker(life: str = "append-0.1f") -> RecordMaker:
 
 
 def as_read(payload: bytes, *, key: bytes | None, timestamp_ms: int, headers: tuple[tuple[str, bytes], ...]) -> str:
-    return read_value(ConsumerRecord("t", 0, 3, timestamp_ms, key, payload, headers))
+    return verified_value(ConsumerRecord("t", 0, 3, timestamp_ms, key, payload, headers), companions_of)
 
 
 def test_values_are_unique_and_say_what_their_record_carries() -> None:
@@ -151,20 +154,20 @@ def test_a_change_of_any_part_is_corruption() -> None:
 
 
 def test_plain_values_promise_nothing_beside_themselves() -> None:
-    value, payload = maker().make_plain(80)
+    value, payload, *_ = maker().make_plain(80)
 
     assert companions_of(value) is None
     assert as_read(payload, key=b"any", timestamp_ms=1, headers=()) == value
 
 
-def test_polls_are_by_partition_in_the_order_they_came() -> None:
+def test_polls_are_by_partition_in_the_order_they_came(writer: HistoryWriter) -> None:
     records = maker()
     read = []
     for topic, partition, offset in (("a-b", 0, 7), ("a-b", 1, 3), ("a-b", 0, 8)):
-        value, payload = records.make_plain()
+        value, payload, *_ = records.make_plain()
         read.append((value, ConsumerRecord(topic, partition, offset, 0, None, payload, ())))
 
-    found = polled(record for _, record in read)
+    found = polled(Voice(writer), [record for _, record in read])
 
     assert found == {"a-b-0": [[7, read[0][0]], [8, read[2][0]]], "a-b-1": [[3, read[1][0]]]}
     assert names_of(["a-b-0", "c-12"]) == [("a-b", 0), ("c", 12)]

@@ -13,7 +13,6 @@ from logcluster.check.payload import encode
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.workload.consuming import polled
 from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.fetcher import EARLIEST, Fetcher, list_offset
@@ -21,8 +20,10 @@ from logcluster.sim.workload.kafka.member import Member
 from logcluster.sim.workload.kafka.options import KafkaLinkOptions
 from logcluster.sim.workload.kafka.transactions import TransactionalProducer
 from logcluster.sim.workload.kafka.transferring import Written
-from logcluster.sim.workload.ledger import Ledger, SentRecord
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.transacting import HURRIED_RECORDS_MAX, ChainProgress, TransactionNote
+from logcluster.workloads.consuming import polled
+from logcluster.workloads.records import SentRecord
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -65,7 +66,7 @@ class KafkaLinkActor(KafkaActor):
         self._sent_count = 0
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
 
     async def talk(self, cluster: Cluster, process: Process) -> None:
         self._instance_count += 1
@@ -86,7 +87,7 @@ class KafkaLinkActor(KafkaActor):
             try:
                 await producer.start()
             except LogClusterError as error:
-                self._voice.failed(start, self.name, error)
+                self._voice.failed(start, error)
                 raise
             self._voice.ok(start, self.name)
             async with TaskScope(self.name, on_fault=self.note_fault) as scope:
@@ -157,7 +158,7 @@ class KafkaLinkActor(KafkaActor):
         about: dict[str, Any],
     ) -> bool:
         """One transaction; whether it is committed. An error ends the instance."""
-        found = polled(self.ledger, records)
+        found = polled(self._voice, records)
         note = TransactionNote(self.ledger, self._voice, **about)
         note.processes(found)
         commits = self.is_hurrying or self.rng.random() >= self._options.abort_probability

@@ -6,12 +6,12 @@ import random
 from typing import TYPE_CHECKING, Final
 
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.workload.consuming import polled
 from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.fetcher import EARLIEST, LATEST, Fetcher, list_offset
 from logcluster.sim.workload.kafka.options import KafkaConsumerOptions
 from logcluster.sim.workload.ledger import KeyState, Ledger
+from logcluster.workloads.consuming import poll
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -30,7 +30,7 @@ class KafkaConsumingActor(KafkaActor):
         self._options = options
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
 
     async def talk(self, cluster: Cluster, process: Process) -> None:
         for _ in range(self.rng.randint(1, 6)):
@@ -49,7 +49,7 @@ class KafkaConsumingActor(KafkaActor):
         try:
             positions = {(state.topic.name, state.partition): await self._start_of(cluster, state) for state in keys}
         except LogClusterError as error:
-            voice.refused(assign, assign.value, error)
+            voice.refused(assign, error)
             raise
         voice.ok(assign, {f"{topic}-{index}": offset for (topic, index), offset in positions.items()})
         fetcher = Fetcher(
@@ -62,13 +62,7 @@ class KafkaConsumingActor(KafkaActor):
         for _ in range(self.rng.randint(1, options.polls_max)):
             if self.is_stopping:
                 return
-            poll = voice.invoke("poll", {}, isolation=isolation)
-            try:
-                records = await fetcher.poll()
-            except LogClusterError as error:
-                voice.refused(poll, {}, error)
-                raise
-            voice.ok(poll, polled(self.ledger, records))
+            await poll(voice, fetcher.poll(), isolation=isolation)
 
     async def _start_of(self, cluster: Cluster, state: KeyState) -> int:
         choice = self.rng.random()

@@ -10,7 +10,6 @@ from logcluster.client.group.membership import AssignedPartition
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.workload.consuming import read_value
 from logcluster.sim.workload.group_ledger import GroupLedger
 from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
@@ -167,11 +166,7 @@ class KafkaGroupActor(KafkaActor):
         self._group_ledger.note_handled(topic_ids, records)
 
     def _note(self, records: list[ConsumerRecord]) -> None:
-        for record in records:
-            self.ledger.note_read(record.topic, record.partition, record.offset)
-            value = read_value(self.ledger, record)
-            if value.startswith("corrupt"):
-                self.ledger.find("corrupt-read", f"{self.name} in a group: {value}", "history")
+        self.ledger.received_in_group(self.name, records)
         self.ledger.count("kafka-group-read", "ok")
 
     async def _commit(self, fetcher: Fetcher, member: Member) -> None:

@@ -14,7 +14,9 @@ from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.options import KafkaProducerOptions
 from logcluster.sim.workload.kafka.producer import Identity, KafkaProducer, new_identity
-from logcluster.sim.workload.ledger import KeyState, Ledger, Operation, SentRecord, Speaker
+from logcluster.sim.workload.ledger import KeyState, Ledger
+from logcluster.workloads.records import SentRecord
+from logcluster.workloads.voice import Operation, Voice
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -36,7 +38,7 @@ class KafkaProducingActor(KafkaActor):
         self._identity: Identity | None = None
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
         self._identity = None
 
     async def talk(self, cluster: Cluster, process: Process) -> None:
@@ -90,11 +92,11 @@ class KafkaProducingActor(KafkaActor):
         )
         return self._voice.invoke("send", [state.key, None, value], acks="all", idempotent=True), offset
 
-    async def _settle(self, voice: Speaker, operation: Operation, offset: asyncio.Future[int], state: KeyState) -> None:
+    async def _settle(self, voice: Voice, operation: Operation, offset: asyncio.Future[int], state: KeyState) -> None:
         try:
             written_at = await offset
         except LogClusterError as error:
-            voice.failed(operation, operation.value, error)
+            voice.failed(operation, error)
             return
         voice.ok(operation, [state.key, written_at if written_at >= 0 else None, operation.value[2]])
         if written_at >= 0:

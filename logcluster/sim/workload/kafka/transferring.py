@@ -14,8 +14,9 @@ from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.options import KafkaTransferOptions
 from logcluster.sim.workload.kafka.transactions import TransactionalProducer
-from logcluster.sim.workload.ledger import Ledger, SentRecord
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.transacting import TransactionNote
+from logcluster.workloads.records import SentRecord
 
 if TYPE_CHECKING:
     from logcluster.sim.process import Process
@@ -53,7 +54,7 @@ class KafkaTransferringActor(KafkaActor):
         self._sent_count = 0
 
     def begin(self) -> None:
-        self._voice = self.speaker()
+        self._voice = self.voice()
 
     async def talk(self, cluster: Cluster, process: Process) -> None:
         options = self._options
@@ -65,7 +66,7 @@ class KafkaTransferringActor(KafkaActor):
             try:
                 await producer.start()
             except LogClusterError as error:
-                self._voice.failed(start, options.transactional_id, error)
+                self._voice.failed(start, error)
                 raise
             self._voice.ok(start, options.transactional_id)
             for _ in range(self.rng.randint(1, options.transactions_max)):

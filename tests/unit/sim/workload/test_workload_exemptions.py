@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from logcluster.check.exemptions import without_topics
 from logcluster.check.history import Event, Recorder
-from logcluster.sim.workload.exemptions import is_exempt, without_topics
+from logcluster.sim.workload.exemptions import is_exempt
 from logcluster.sim.workload.options import TopicOptions
 
 

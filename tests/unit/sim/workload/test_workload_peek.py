@@ -13,7 +13,7 @@ from logcluster.check.payload import encode
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.record.builder import build_batch
 from logcluster.record.header import stamp
-from logcluster.sim.workload.ledger import Ledger, Speaker
+from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import TopicOptions
 from logcluster.sim.workload.peek import peek
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
@@ -45,7 +45,7 @@ async def ask(response: pb.FetchResponse, *, seed: int = 1, known_offset: int = 
 
     stubs: Any = SimpleNamespace(data=SimpleNamespace(Fetch=fetch))
     state = ledger.key_state("t", 0)
-    problem = await peek(stubs, state, ledger, Speaker(ledger, "c"), random.Random(seed), timeout_ms=100)
+    problem = await peek(stubs, state, ledger.voice("c"), random.Random(seed), timeout_ms=100)
     return problem, ledger
 
 
