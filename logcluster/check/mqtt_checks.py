@@ -3,6 +3,9 @@
 A message is a topic and a number. Each topic has one publisher, which numbers its messages in order. A reader is a
 subscriber, a shared subscription or the log topic; it is owed every acknowledged message that was published after it
 had subscribed.
+
+Client libraries hide their resends, on which the storage and order rules of `mqtt_rules.Judge` depend. The rules here
+need neither those nor the log, and are stricter about order.
 """
 
 from __future__ import annotations
@@ -15,6 +18,8 @@ from typing import Final
 from logcluster.check.entries import Index
 from logcluster.check.history import Event
 from logcluster.check.message_checks import NS_PER_MS
+from logcluster.check.mqtt_book import Delivery
+from logcluster.check.mqtt_rules import repeat_anomaly
 from logcluster.check.registry import Check, Findings
 
 LOG_READER: Final = "log"
@@ -105,12 +110,27 @@ def _check_receipts(traffic: Traffic, name: str, reader: Reader, findings: Findi
         if published is None or receipts[0].index < published.index:
             findings.add("mqtt-phantom", name, f"{_text(message)} was received, but had not been published", shown)
             continue
-        if len(receipts) > 1 and min(reader.qos, published.meta["qos"]) == 2:
-            findings.add("mqtt-repeated", name, f"{_text(message)} was received {len(receipts)} times", shown)
+        if len(receipts) > 1 and (anomaly := _repeat_anomaly(traffic, reader, message)):
+            findings.add(anomaly, name, f"{_text(message)} was received {len(receipts)} times", shown)
         before = latest[message[0]] = max(message, latest.get(message[0], message))
         if before != message and not reader.is_shared:
             detail = f"{_text(message)} was first received after message {before[1]}"
             findings.add("mqtt-reordered", name, detail, [reader.receipts[before][0].index, shown[0]])
+
+
+def _repeat_anomaly(traffic: Traffic, reader: Reader, message: Message) -> str | None:
+    """QoS 1 is checked only for a single session, and only if the log tells how many copies there are."""
+    qos = min(reader.qos, traffic.published[message].meta["qos"])
+    stored = traffic.readers.get(LOG_READER, Reader()).receipts.get(message, ())
+    if qos != 2 and (reader.is_shared or not stored):
+        return None
+    deliveries = [
+        Delivery(
+            message[1], one.index, one.meta.get("connection", one.index), qos, False, one.meta.get("dup", True), ()
+        )
+        for one in reader.receipts[message]
+    ]
+    return repeat_anomaly(deliveries, 1 if qos == 2 else len(stored))
 
 
 def _check_progress(traffic: Traffic, end: Event, findings: Findings) -> None:
@@ -147,7 +167,8 @@ CHECKS: Final = (
         {
             "mqtt-lost": "An acknowledged message must reach the log and every subscription that existed before it.",
             "mqtt-phantom": "Only messages that were published may be delivered.",
-            "mqtt-repeated": "A QoS 2 message must reach the log and each QoS 2 subscription only once.",
+            "mqtt-repeated": "A QoS 2 message must arrive once, and a stored QoS 1 message once per connection.",
+            "mqtt-unmarked-repeat": "A repeated delivery must have the DUP flag.",
             "mqtt-reordered": "The messages of one publisher and topic must first arrive in the order of publishing.",
             "mqtt-session-lost": "A persistent session must be present at every later connection.",
             "mqtt-progress": "Publishers and subscribers must resume after a failure.",

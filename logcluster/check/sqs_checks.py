@@ -1,4 +1,4 @@
-"""Checks of SQS clients.
+"""Reads the SQS events of a history into a book, and applies the rules of the simulator to it.
 
 A message is a queue, a group and a number. Each group has one sender, which counts from 1 and repeats a request until
 it is acknowledged. A standard queue may therefore store a message more than once, with different IDs. A dead letter
@@ -8,19 +8,28 @@ keeps its ID. The checks assume only that a request takes effect after its invoc
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
-from itertools import combinations, permutations
 from typing import Final, NamedTuple
 
+from logcluster.check import sqs_book as book
 from logcluster.check.entries import Index
 from logcluster.check.history import Event
 from logcluster.check.message_checks import NS_PER_MS
 from logcluster.check.registry import Check, Findings
+from logcluster.check.sqs_book import NEVER, Call, Delivery, Queue, Send, Write
+from logcluster.check.sqs_rules import ROUNDING_MS, Judge
 
-NS_PER_S: Final = 1_000 * NS_PER_MS
-SLACK_NS: Final = 20 * NS_PER_MS
-"""Brokers measure timeouts in whole milliseconds of another clock."""
+CLOCK_ERROR_MS: Final = 20 - ROUNDING_MS
+"""Brokers measure timeouts by another clock."""
+NAMES: Final = {
+    "sqs-delay": "sqs-early",
+    "sqs-deleted-returns": "sqs-undeleted",
+    "sqs-order": "sqs-reordered",
+    "sqs-group-overlap": "sqs-reordered",
+    "sqs-stored-twice": "sqs-duplicate",
+    "sqs-receive-count": "sqs-redrive",
+    "sqs-dead-letter-twice": "sqs-redrive",
+}
+"""The anomalies that have another name in the report on a history."""
 
 
 class Message(NamedTuple):
@@ -38,202 +47,100 @@ class Message(NamedTuple):
         return f"message {self.number} of {self.group}"
 
 
-@dataclass(slots=True)
-class Call:
-    """An invocation, and its outcome if there is one."""
+class _Traffic:
+    """The book of a history. Requests that were refused and messages that were never sent are reported at once."""
 
-    start: Event
-    end: Event | None = None
+    def __init__(self, index: Index, findings: Findings) -> None:
+        self.messages: dict[Message, book.Message] = {}
+        self.leases: dict[str, Delivery] = {}
+        self.refusals: list[tuple[Delivery, Call, Event]] = []
+        self._findings = findings
+        self._queues: dict[str, Queue] = {}
+        self._events: defaultdict[book.Message, list[int]] = defaultdict(list)
+        readers = {
+            "sqs_send": self._send,
+            "sqs_receive": self._receive,
+            "sqs_change": self._use,
+            "sqs_delete": self._use,
+        }
+        for f, read in readers.items():
+            for operation in sorted(index.operations.get(f, ()), key=lambda one: one.invoke.index):
+                start, end = operation.invoke, operation.completion or operation.invoke
+                if end.type == "fail" and f in ("sqs_send", "sqs_receive"):
+                    findings.add("sqs-refused", f, f"a valid request was refused: {end.error}", [end.index])
+                end_ms = end.t_ns / NS_PER_MS if end.type in ("ok", "fail") else NEVER
+                read(start, end, Call(start.t_ns / NS_PER_MS, end_ms, end.type == "ok"))
 
-    @property
-    def is_refused(self) -> bool:
-        return self.end is not None and self.end.type == "fail"
+    def report(self, name: str, detail: str, message: book.Message) -> None:
+        """Report an anomaly with all events of its message."""
+        self._findings.add(name, message.queue.name, detail, self._events[message])
 
-    def ended(self, outcome: str, before_ns: int) -> Event | None:
-        """Return the outcome, if it is of this type and came before a time."""
-        return self.end if self.end is not None and self.end.type == outcome and self.end.t_ns < before_ns else None
+    def _queue(self, name: str) -> Queue:
+        return self._queues.setdefault(name, Queue(name, is_resent=True))
 
+    def _send(self, start: Event, end: Event, call: Call) -> None:
+        for at, name in enumerate(map(Message._make, start.value)):
+            new = book.Message(name.number, self._queue(name.queue), name.group, start.meta["delay_s"])
+            message = self.messages.setdefault(name, new)
+            message.sends.append(Send(call, end.meta["ids"][at] if call.is_acknowledged else None))
+            self._events[message] += start.index, end.index
 
-@dataclass(slots=True)
-class Lease:
-    """One delivery, and the later calls with its receipt handle."""
+    def _receive(self, start: Event, end: Event, call: Call) -> None:
+        queue = self._queue(start.value)
+        if limit := start.meta["receives_max"]:
+            queue.attributes.setdefault("maxReceiveCount", [Write(Call(0), limit)])
+        batch: list[Delivery] = []
+        for at, (lease, message_id, name) in enumerate(end.value if call.is_acknowledged else ()):
+            message = self.messages.get(Message(*name))
+            if message is None or call.end_ms < message.first_sent_ms or message.queue.name != start.meta["source"]:
+                self._findings.add("sqs-phantom", queue.name, f"{Message(*name)} had not been sent there", [end.index])
+                continue
+            count = end.meta["counts"][at] if "counts" in end.meta else 0
+            timeouts = [Write(call, start.meta["visibility_s"])]
+            delivery = self.leases[lease] = Delivery(message, queue, message_id, lease, count, call, batch, timeouts)
+            batch.append(delivery)
+            message.deliveries.append(delivery)
+            self._events[message].append(end.index)
 
-    message: Message
-    asked: Event
-    received: Event
-    changes: list[Call] = field(default_factory=list)
-    deletes: list[Call] = field(default_factory=list)
-
-    @property
-    def hidden_until_ns(self) -> int:
-        """The earliest time at which the lease can have ended."""
-        until_ns: int = self.asked.t_ns + self.asked.meta["visibility_s"] * NS_PER_S - SLACK_NS
-        for change in self.changes:
-            wanted_ns = change.start.t_ns + change.start.meta["visibility_s"] * NS_PER_S - SLACK_NS
-            until_ns = wanted_ns if change.ended("ok", until_ns) else min(until_ns, wanted_ns)
-        return until_ns
-
-    @property
-    def deleted(self) -> Event | None:
-        """The acknowledgement of a deletion while the lease was certainly valid."""
-        return next(filter(None, (call.ended("ok", self.hidden_until_ns) for call in self.deletes)), None)
-
-    @property
-    def deletable_from_ns(self) -> float:
-        """The earliest time at which its holder can have deleted the message."""
-        return min((call.start.t_ns for call in self.deletes if not call.is_refused), default=float("inf"))
-
-
-@dataclass(slots=True)
-class Traffic:
-    """The SQS events of a history. `acknowledged` and `leases` are by message ID."""
-
-    sends: dict[Message, list[Event]] = field(default_factory=lambda: defaultdict(list))
-    acknowledged: dict[str, tuple[Message, Event]] = field(default_factory=dict)
-    leases: dict[str, list[Lease]] = field(default_factory=dict)
-    refusals: list[Event] = field(default_factory=list)
-    end: Event | None = None
-
-    @classmethod
-    def of(cls, events: Iterable[Event]) -> Traffic:
-        """Collect events, which must be in order for each client."""
-        found = cls()
-        calls: dict[tuple[str, str], Call] = {}
-        by_name: dict[str, Lease] = {}
-        for event in events:
-            if event.f == "sqs_end":
-                found.end = event
-            elif event.f in ("sqs_send", "sqs_receive") and event.type == "fail":
-                found.refusals.append(event)
-            elif event.f == "sqs_send":
-                found._add_send(event)
-            elif event.f == "sqs_receive" and event.type == "invoke":
-                calls[event.process, event.f] = Call(event)
-            elif event.f == "sqs_receive" and event.type == "ok":
-                for name, message_id, message in event.value:
-                    by_name[name] = Lease(Message(*message), calls[event.process, event.f].start, event)
-                    found.leases.setdefault(message_id, []).append(by_name[name])
-            elif event.f in ("sqs_change", "sqs_delete") and event.type == "invoke":
-                lease = by_name[event.value]
-                calls[event.value, event.f] = call = Call(event)
-                (lease.changes if event.f == "sqs_change" else lease.deletes).append(call)
-            elif event.f in ("sqs_change", "sqs_delete"):
-                calls[event.value, event.f].end = event
-        return found
-
-    def _add_send(self, event: Event) -> None:
-        messages = [Message(*message) for message in event.value]
-        if event.type == "invoke":
-            for message in messages:
-                self.sends[message].append(event)
-        elif event.type == "ok":
-            for message, message_id in zip(messages, event.meta["ids"], strict=True):
-                self.acknowledged.setdefault(message_id, (message, event))
-
-    def all_leases(self) -> Iterator[Lease]:
-        """Yield the deliveries of all messages."""
-        return (lease for leases in self.leases.values() for lease in leases)
+    def _use(self, start: Event, end: Event, call: Call) -> None:
+        if (delivery := self.leases.get(start.value)) is None:
+            return  # a phantom
+        self._events[delivery.message].append(end.index)
+        if end.type == "fail" and (start.f == "sqs_change" or not delivery.deletes):
+            self.refusals.append((delivery, call, end))
+        if start.f == "sqs_change":
+            delivery.timeouts.append(Write(call, start.meta["visibility_s"]))
+        elif end.type != "fail":
+            delivery.deletes.append(call)
 
 
 def _check(index: Index, findings: Findings) -> None:
-    traffic = Traffic.of(index.events)
-    for event in traffic.refusals:
-        findings.add("sqs-refused", event.f, f"a valid request was refused: {event.error}", [event.index])
-    for leases in traffic.leases.values():
-        _check_deliveries(traffic, leases, findings)
-        _check_leases(leases, findings)
-    _check_duplicates(traffic, findings)
-    _check_order(traffic, findings)
-    if traffic.end is not None or findings.options.drain_required:
-        for message_id, (message, event) in traffic.acknowledged.items():
-            leases = traffic.leases.get(message_id, [])
-            if all(call.is_refused for lease in leases for call in lease.deletes):
-                detail = f"{message} was acknowledged, and vanished after {len(leases)} deliveries without a deletion"
-                findings.add("sqs-lost", message.queue, detail, [event.index])
-    if traffic.end is not None:
-        _check_progress(traffic, traffic.end, findings)
-    for queue, counts in _counts(traffic).items():
+    traffic, ends = _Traffic(index, findings), index.operations.get("sqs_end")
+    judge = Judge([traffic.messages[name] for name in sorted(traffic.messages)], lambda _start, _end: CLOCK_ERROR_MS)
+    losses = judge.losses() if ends or findings.options.drain_required else ()
+    found = {(NAMES.get(name, name), message): detail for name, detail, message in (*judge.violations(), *losses)}
+    for (name, message), detail in found.items():
+        traffic.report(name, detail, message)
+    for delivery, call, refusal in traffic.refusals:
+        # An old receipt handle can delete the message.
+        others = (
+            one for one in delivery.message.deliveries if one is not delivery and one.identity == delivery.identity
+        )
+        if judge.is_hidden(delivery, call.end_ms) and not any(one.deletes for one in others):
+            detail = f"the valid receipt handle of {delivery.message} was refused: {refusal.error}"
+            traffic.report("sqs-refused", detail, delivery.message)
+    if ends:
+        _check_progress(traffic, ends[-1].completion or ends[-1].invoke, findings)
+    for queue, counts in _counts(traffic, judge).items():
         findings.metrics.setdefault("messages", {})[queue] = counts
 
 
-def _check_deliveries(traffic: Traffic, leases: list[Lease], findings: Findings) -> None:
-    for lease in leases:
-        message, received = lease.message, lease.received
-        sends = traffic.sends.get(message)
-        if not sends or received.t_ns < sends[0].t_ns or message.queue != lease.asked.meta["source"]:
-            findings.add("sqs-phantom", lease.asked.value, f"{message} had not been sent there", [received.index])
-        elif received.t_ns < sends[0].t_ns + sends[0].meta["delay_s"] * NS_PER_S - SLACK_NS:
-            detail = f"{message} was received during its delay"
-            findings.add("sqs-early", message.queue, detail, [sends[0].index, received.index])
-    limited = [lease for lease in leases if lease.asked.meta["receives_max"]]
-    if limited and len(limited) > limited[0].asked.meta["receives_max"]:
-        detail = f"{limited[0].message} was received {len(limited)} times from a queue with a redrive policy"
-        findings.add("sqs-redrive", limited[0].message.queue, detail, [lease.received.index for lease in limited])
-
-
-def _check_leases(leases: list[Lease], findings: Findings) -> None:
-    message = leases[0].message
-    for one, other in combinations(leases, 2):
-        # The order of the results need not be that of the leases, so both orders must be impossible.
-        if one.received.t_ns < other.hidden_until_ns and other.received.t_ns < one.hidden_until_ns:
-            detail = f"{message} was received while it was hidden"
-            findings.add("sqs-early", message.queue, detail, [one.received.index, other.received.index])
-    for one, other in permutations(leases, 2):
-        if (deleted := one.deleted) is not None and deleted.t_ns < other.asked.t_ns:
-            detail = f"{message} was received after its deletion"
-            findings.add("sqs-undeleted", message.queue, detail, [deleted.index, other.received.index])
-    for lease in leases:
-        if any(other.deletes for other in leases if other is not lease):
-            continue  # an old receipt handle can delete the message
-        for call in (*lease.changes, *lease.deletes[:1]):
-            if (refusal := call.ended("fail", lease.hidden_until_ns)) is not None:
-                detail = f"the valid receipt handle of {message} was refused: {refusal.error}"
-                findings.add("sqs-refused", refusal.f, detail, [lease.received.index, refusal.index])
-
-
-def _check_duplicates(traffic: Traffic, findings: Findings) -> None:
-    copies: dict[Message, dict[str, Event]] = defaultdict(dict)
-    for message_id, (message, event) in traffic.acknowledged.items():
-        copies[message][message_id] = event
-    for message_id, leases in traffic.leases.items():
-        copies[leases[0].message][message_id] = leases[0].received
-    for message, events in copies.items():
-        if message.is_fifo and len(events) > 1:
-            detail = f"{message} was stored {len(events)} times"
-            findings.add("sqs-duplicate", message.queue, detail, [event.index for event in events.values()])
-
-
-def _check_order(traffic: Traffic, findings: Findings) -> None:
-    """Each earlier message of the group must be earlier in the same response, or may have been deleted."""
-    gone_ns: dict[Message, float] = defaultdict(lambda: float("inf"))
-    responses: dict[int, Event] = {}
-    for lease in traffic.all_leases():
-        if lease.message.is_fifo:
-            gone_ns[lease.message] = min(gone_ns[lease.message], lease.deletable_from_ns)
-            responses[lease.received.index] = lease.received
-    heads: dict[tuple[str, str], Message] = {}
-    for response in sorted(responses.values(), key=lambda event: event.t_ns):
-        given: set[Message] = set()
-        for message in (Message(*entry[2]) for entry in response.value):
-            head = heads.get(message[:2], message._replace(number=1))
-            while gone_ns[head] < response.t_ns:
-                head = head._replace(number=head.number + 1)
-            heads[message[:2]] = head
-            earlier = (message._replace(number=number) for number in range(head.number, message.number))
-            if overtaken := next((one for one in earlier if one not in given and gone_ns[one] >= response.t_ns), None):
-                detail = f"{message} was received before message {overtaken.number} was deleted"
-                findings.add("sqs-reordered", message.queue, detail, [response.index])
-            given.add(message)
-
-
-def _check_progress(traffic: Traffic, end: Event, findings: Findings) -> None:
+def _check_progress(traffic: _Traffic, end: Event, findings: Findings) -> None:
     limit_ms, count_min = end.meta["pause_ms_max"], end.meta["deliveries_min"]
-    acknowledged = dict(reversed(traffic.acknowledged.values()))
-    for message, (first, *_) in traffic.sends.items():
-        if message not in acknowledged or acknowledged[message].t_ns - first.t_ns > limit_ms * NS_PER_MS:
-            detail = f"{message} was not acknowledged within {limit_ms} ms"
-            findings.add("sqs-progress", message.queue, detail, [first.index])
-    deliveries = Counter(lease.asked.value for lease in traffic.all_leases())
+    for message in traffic.messages.values():
+        if all(send.call.end_ms - message.first_sent_ms > limit_ms for send in message.acknowledged):
+            traffic.report("sqs-progress", f"{message} was not acknowledged within {limit_ms} ms", message)
+    deliveries = Counter(delivery.queue.name for delivery in traffic.leases.values())
     for queue, remaining in end.value.items():
         if remaining:
             findings.add("sqs-progress", queue, f"{remaining} messages remain in the queue", [end.index])
@@ -242,21 +149,22 @@ def _check_progress(traffic: Traffic, end: Event, findings: Findings) -> None:
             findings.add("sqs-progress", queue, detail, [end.index])
 
 
-def _counts(traffic: Traffic) -> dict[str, dict[str, int]]:
+def _counts(traffic: _Traffic, judge: Judge) -> dict[str, dict[str, int]]:
     names = ("confirmed", "resent", "delayed", "received", "deliveries", "redelivered", "changed", "deleted")
     counts: dict[str, dict[str, int]] = defaultdict(lambda: dict.fromkeys(names, 0))
-    for message in {message for message, _ in traffic.acknowledged.values()}:
-        counts[message.queue]["confirmed"] += 1
-        counts[message.queue]["resent"] += len(traffic.sends[message]) > 1
-        counts[message.queue]["delayed"] += traffic.sends[message][0].meta["delay_s"] > 0
-    for leases in traffic.leases.values():
-        for queue, count in Counter(lease.asked.value for lease in leases).items():
-            counts[queue]["received"] += 1
-            counts[queue]["deliveries"] += count
-            counts[queue]["redelivered"] += count - 1
-        for lease in leases:
-            counts[lease.asked.value]["changed"] += bool(lease.changes)
-            counts[lease.asked.value]["deleted"] += lease.deleted is not None
+    for name, message in traffic.messages.items():
+        if message.acknowledged:
+            counts[name.queue]["confirmed"] += 1
+            counts[name.queue]["resent"] += len(message.sends) > 1
+            counts[name.queue]["delayed"] += bool(message.delay_s)
+    for (queue, _), count in Counter((one.queue.name, one.identity) for one in traffic.leases.values()).items():
+        counts[queue]["received"] += 1
+        counts[queue]["deliveries"] += count
+        counts[queue]["redelivered"] += count - 1
+    for one in traffic.leases.values():
+        is_deleted = any(call.is_acknowledged and judge.is_hidden(one, call.end_ms) for call in one.deletes)
+        counts[one.queue.name]["changed"] += len(one.timeouts) > 1
+        counts[one.queue.name]["deleted"] += is_deleted
     return dict(sorted(counts.items()))
 
 
@@ -267,10 +175,10 @@ CHECKS: Final = (
             "sqs-lost": "An acknowledged message must be delivered, also as a dead letter, until it is deleted.",
             "sqs-phantom": "A queue may deliver only the messages that were sent to it or to its source queue.",
             "sqs-early": "A message must not be delivered during its delay or a visibility timeout.",
-            "sqs-undeleted": "A message that was deleted during its visibility timeout must not return.",
-            "sqs-reordered": "A FIFO message must not be delivered ahead of an undeleted, earlier one of its group.",
+            "sqs-undeleted": "A message must not return after an acknowledged, valid deletion.",
+            "sqs-reordered": "A FIFO group must be delivered in order, and not while one of its messages is in flight.",
             "sqs-duplicate": "A FIFO queue must store one message for each de-duplication ID.",
-            "sqs-redrive": "A queue must not deliver a message more often than its redrive policy allows.",
+            "sqs-redrive": "Receive counts must grow, and a message must become a dead letter once, at its limit.",
             "sqs-refused": "A valid request must not get a client error, which SDKs do not retry.",
             "sqs-progress": "Senders and receivers must resume after a failure, and empty the queues.",
         },

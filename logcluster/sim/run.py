@@ -20,7 +20,9 @@ from typing import Any, Final, Literal, get_args
 from logcluster.check.checker import check
 from logcluster.check.exemptions import TOLERATED
 from logcluster.check.history import Event, Recorder
+from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.check.registry import CheckOptions
+from logcluster.check.sqs_book import ANOMALIES as SQS_ANOMALIES
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model import probes
 from logcluster.runtime.clock import perf_counter_ns
@@ -51,14 +53,12 @@ from logcluster.sim.tiering.topics import with_tiered_topics
 from logcluster.sim.tiering.workload import TieringWorkload
 from logcluster.sim.timeline import TimelineEntry
 from logcluster.sim.workload.kafka.options import KAFKA_SHARE, KafkaOptions
-from logcluster.sim.workload.mqtt.book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.sim.workload.mqtt.habits import draw_settings as draw_mqtt_settings
 from logcluster.sim.workload.mqtt.limits import lowered
 from logcluster.sim.workload.mqtt.workload import MqttWorkload
 from logcluster.sim.workload.options import TransactionOptions, WorkloadOptions
 from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 from logcluster.sim.workload.routing.workload import RoutingWorkload
-from logcluster.sim.workload.sqs.book import ANOMALIES as SQS_ANOMALIES
 from logcluster.sim.workload.sqs.workload import SqsWorkload
 from logcluster.sim.workload.workload import Workload
 from logcluster.sim.world import World, WorldOptions

@@ -48,6 +48,7 @@ class Device(ABC):
         self._session = PahoSession(self.client_id, version, self._on_connack, worker.identity)
         self.paho = self._session.paho
         self._address = ""
+        self.connection_count = 0
 
     @abstractmethod
     def step(self) -> None:
@@ -91,6 +92,7 @@ class Device(ABC):
         if reason.is_failure:
             self.worker.writer.note("connection", self._address, f"{self.client_id}: CONNACK {reason}")
         else:
+            self.connection_count += 1
             self.marks.mark("mqtt_connect", self.client_id, session_present=is_present, broker=self._address)
 
 

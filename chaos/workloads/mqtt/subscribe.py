@@ -43,7 +43,14 @@ class Subscriber(Device):
 
     def _on_message(self, _paho: object, _data: object, message: MQTTMessage) -> None:
         value = message_of(message.topic, bytes(message.payload))
-        self.marks.mark("mqtt_receive", value, reader=self._reader, packet_id=message.mid, dup=bool(message.dup))
+        self.marks.mark(
+            "mqtt_receive",
+            value,
+            reader=self._reader,
+            packet_id=message.mid,
+            dup=bool(message.dup),
+            connection=self.connection_count,
+        )
 
 
 class MqttSubscribeWorker(DeviceWorker):

@@ -56,13 +56,15 @@ class SqsReceiveWorker(SqsWorker):
                     VisibilityTimeout=visibility_s,
                     WaitTimeSeconds=1,
                     MessageAttributeNames=["All"],
+                    MessageSystemAttributeNames=["ApproximateReceiveCount"],
                 )
             except CallFailed as error:
                 error.record(voice, operation)
                 await self.rest(RETRY_PAUSE_MS)
                 continue
             leases = [(next(self._lease_names), one, message_of(one)) for one in response.get("Messages", ())]
-            voice.ok(operation, [(name, one["MessageId"], message) for name, one, message in leases])
+            counts = [int(one["Attributes"]["ApproximateReceiveCount"]) for _, one, _ in leases]
+            voice.ok(operation, [(name, one["MessageId"], message) for name, one, message in leases], counts=counts)
             handles = {
                 name: one["ReceiptHandle"]
                 for name, one, message in leases

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, NamedTuple
 
+from logcluster.check.mqtt_book import NEVER, Book, Message, Session, Subscription
 from logcluster.core.mqtt.topics import matches, split_share
 from logcluster.sim.backup.waiting import until_none_missing
 from logcluster.sim.process import Process
 from logcluster.sim.workload.actor import CLIENT_OPTIONS
 from logcluster.sim.workload.mqtt import packets
-from logcluster.sim.workload.mqtt.book import NEVER, Book, Message, Session, Subscription
 from logcluster.sim.workload.mqtt.habits import LOG_TOPICS, NEVER_EXPIRES
 from logcluster.sim.workload.mqtt.link import Link
 from logcluster.sim.workload.mqtt.packets import Codec, Kind, Packet

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from logcluster.broker.cloud import moves
+from logcluster.check.sqs_book import Queue
+from logcluster.check.sqs_rules import may_be_removed
 from logcluster.sim.backup.waiting import until_none_missing
-from logcluster.sim.workload.sqs.book import Queue
 from logcluster.sim.workload.sqs.client import Shared, SqsClient, address
 from logcluster.sim.workload.sqs.roles import BATCH_MAX
-from logcluster.sim.workload.sqs.rules import may_be_removed
 from logcluster.sim.world import World
 
 

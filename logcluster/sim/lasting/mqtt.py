@@ -5,11 +5,12 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Final
 
+from logcluster.check.mqtt_book import Content
 from logcluster.sim.lasting.socket import Socket
 from logcluster.sim.lasting.stream import RETRY_MS, Stream
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.sim.workload.mqtt.habits import NEVER_EXPIRES
-from logcluster.sim.workload.mqtt.packets import FAILURE, SESSION_EXPIRY, Codec, Content, Kind, Packet
+from logcluster.sim.workload.mqtt.packets import FAILURE, SESSION_EXPIRY, Codec, Kind, Packet
 
 KEEP_ALIVE_S: Final = 60
 _CODEC: Final = Codec(is_v5=True)

@@ -7,6 +7,7 @@ from itertools import count
 from typing import Final
 
 from logcluster.broker.mqtt.shard import SessionShard
+from logcluster.check.mqtt_book import Content
 from logcluster.client.client import Client
 from logcluster.core.metadata.feature_levels import MQTT_FENCING_LEVEL
 from logcluster.core.mqtt.forwarding import Forwarding
@@ -16,7 +17,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.mqtt.link import Link
-from logcluster.sim.workload.mqtt.packets import FAILURE, Codec, Content, Kind, Packet
+from logcluster.sim.workload.mqtt.packets import FAILURE, Codec, Kind, Packet
 
 LOG_TOPIC: Final = "mqtt"
 PAUSE_MS: Final = 4_000

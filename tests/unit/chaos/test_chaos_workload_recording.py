@@ -135,7 +135,7 @@ def test_values_are_unique_and_say_what_their_record_carries() -> None:
     assert {record.key is None for record in made} == {True, False}
     assert {record.headers == () for record in made} == {True, False}
     for record in made:
-        assert companions_of(record.value) == (record.key, record.headers, record.timestamp_ms)
+        assert companions_of(record.value) == (record.key, record.timestamp_ms, record.headers)
         assert len(record.payload) == 200
         read = as_read(record.payload, key=record.key, timestamp_ms=record.timestamp_ms, headers=record.headers)
         assert read == record.value

@@ -133,3 +133,23 @@ def test_a_run_needs_messages_of_each_qos_for_each_reader() -> None:
     assert History().publish(1).receive(1).end(1) == [("mqtt-progress", "one"), ("mqtt-progress", "log")]
     history = History().subscribe("refused", outcome="info").publish(1).publish(1, qos=1, topic="u")
     assert history.receive(1).receive(1, topic="u").end(1) == [("mqtt-progress", "refused")]
+
+
+@pytest.mark.parametrize(
+    ("connection", "dup", "copies", "shared", "expected"),
+    [
+        (2, True, 1, False, []),
+        (1, True, 1, False, ["mqtt-repeated"]),
+        (2, False, 1, False, ["mqtt-unmarked-repeat"]),
+        (1, False, 2, False, []),
+        (1, False, 1, True, []),
+    ],
+)
+def test_a_qos_1_repeat_needs_a_reconnect_and_the_dup_flag(
+    connection: int, dup: bool, copies: int, shared: bool, expected: list[str]
+) -> None:
+    history = History(shared=shared).publish(1, qos=1)
+    history.add("ok", "mqtt_receive", ["t", 1], reader="one", connection=1, dup=False)
+    history.add("ok", "mqtt_receive", ["t", 1], reader="one", connection=connection, dup=dup)
+    assert check(history.events).passed
+    assert [name for name, _ in history.receive(*[1] * copies, by=("log",)).end()] == expected

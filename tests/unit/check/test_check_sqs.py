@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from chaos.workloads.sqs.queues import content_of, message_of
+from logcluster.check import sqs_rules
 from logcluster.check.checker import check
 from logcluster.check.history import Event
 from logcluster.check.sqs_checks import Message
@@ -119,7 +121,8 @@ def test_a_hidden_sqs_message_must_wait(queue: str, wait_s: float, expected: lis
         (5, 20, "ok", 25, False),
         (5, 20, "info", 9, True),
         (5, 20, "info", 10, False),
-        (11, 20, "ok", 12, False),
+        (11, 20, "ok", 12, True),
+        (11, 20, "fail", 12, False),
         (1, 2, "ok", 2, True),
         (1, 2, "ok", 3, False),
         (1, 2, "info", 3, False),
@@ -142,7 +145,8 @@ def test_a_message_that_was_deleted_in_time_must_not_return() -> None:
     assert held().delete(0).wait(11).receive(1).found() == ["sqs-undeleted"]
     assert held().change(0, 20).wait(15).delete(0).wait(6).receive(1, queue="dead").found() == ["sqs-undeleted"]
     assert held().delete(0, outcome="info").wait(11).receive(1).found() == []
-    assert held().wait(10).delete(0).receive(1).found() == []
+    assert held().wait(10).delete(0).receive(1).found() == ["sqs-undeleted"]
+    assert held(FIFO).wait(10).delete(0).receive(1).found() == []
 
 
 def test_a_fifo_group_must_keep_its_order() -> None:
@@ -194,3 +198,35 @@ def test_a_damaged_sqs_message_is_not_identified() -> None:
     assert message_of(received) == message
     for damage in ({"Body": "q g 8"}, {"Body": "q g"}, {"MessageAttributes": {}}):
         assert message_of(received | damage).number == -1
+
+
+def test_overlapping_receives_must_not_share_a_message() -> None:
+    history = History().send(1)
+    slow = history.ask()
+    assert history.receive(1).receive(1, asked=slow).found() == ["sqs-early"]
+
+
+@pytest.mark.parametrize(("count", "expected"), [(1, ["sqs-redrive"]), (2, [])])
+def test_recorded_receive_counts_must_grow(count: int, expected: list[str]) -> None:
+    history = held()
+    history.events[-1].meta["counts"] = [1]
+    history.wait(10).receive(1).events[-1].meta["counts"] = [count]
+    assert history.found() == expected
+
+
+def test_a_fifo_group_must_wait_for_its_messages_in_flight() -> None:
+    assert History(FIFO).send(1, 2).receive(1, 2).change(0, 0).receive(1).found() == ["sqs-reordered"]
+
+
+def test_neither_a_late_receive_nor_a_missing_acknowledgement_excuses_a_fifo_queue() -> None:
+    assert History(FIFO).send(1).wait(400).receive(1, copy="b").found() == ["sqs-duplicate"]
+    assert History(FIFO).send(1, 2, outcome="info").receive(2).found() == ["sqs-reordered"]
+
+
+def test_a_fifo_group_is_checked_in_linear_time() -> None:
+    history = History(FIFO)
+    for lease in range(200):
+        history.send(lease + 1).receive(lease + 1).delete(lease)
+    with patch.object(sqs_rules, "may_be_removed", wraps=sqs_rules.may_be_removed) as step:
+        assert history.found() == []
+    assert 200 < step.call_count < 1_000

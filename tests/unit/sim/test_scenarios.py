@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.sim import ablations
 from logcluster.sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
 from logcluster.sim.invariants import INVARIANTS
@@ -15,7 +16,6 @@ from logcluster.sim.scenarios.power import Loss
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.standby.book import ANOMALIES as COPY_ANOMALIES
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
-from logcluster.sim.workload.mqtt.book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, Literal
 
+from logcluster.check.mqtt_book import NEVER, Book, Delivery, Fate, Message, Session, Subscription
 from logcluster.sim.process import Process
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.mqtt import packets
-from logcluster.sim.workload.mqtt.book import NEVER, Book, Delivery, Fate, Message, Session, Subscription
 from logcluster.sim.workload.mqtt.habits import FILTERS, TOPICS, WILL_TOPIC, Habits
 from logcluster.sim.workload.mqtt.link import Link
 from logcluster.sim.workload.mqtt.packets import Codec, Kind, Packet

@@ -5,6 +5,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from logcluster.check.mqtt_book import Content
+
 SESSION_EXPIRY: Final = 0x11
 WILL_DELAY: Final = 0x18
 RECEIVE_MAXIMUM: Final = 0x21
@@ -62,16 +64,6 @@ class Packet(NamedTuple):
 
     def values(self, identifier: int) -> tuple[int, ...]:
         return tuple(value for one, value in self.integers if one == identifier)
-
-
-class Content(NamedTuple):
-    """What a PUBLISH or a will carries. The number is also a user property, which identifies an empty payload."""
-
-    number: int
-    topic: bytes
-    payload: bytes
-    qos: int
-    retain: bool
 
 
 def _varint(number: int) -> bytes:

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
+from logcluster.check.mqtt_book import Book
+from logcluster.check.mqtt_rules import PENDING, Judge
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.faults.kinds import FaultGroup
@@ -14,12 +16,10 @@ from logcluster.sim.faults.plan import Plan
 from logcluster.sim.workload.actor import CLIENT_OPTIONS
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.mqtt import leftovers
-from logcluster.sim.workload.mqtt.book import Book
 from logcluster.sim.workload.mqtt.device import Device, Shared
 from logcluster.sim.workload.mqtt.habits import LOG_TOPICS, draw_fleet
 from logcluster.sim.workload.mqtt.limits import draw_limits
 from logcluster.sim.workload.mqtt.packets import NUMBER_PROPERTY
-from logcluster.sim.workload.mqtt.rules import PENDING, Judge
 from logcluster.sim.world import World
 
 POLL_MS: Final = 100

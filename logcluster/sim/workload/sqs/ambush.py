@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from logcluster.check.sqs_book import Delivery, Queue
 from logcluster.sim.simulated_node import SimulatedNode
-from logcluster.sim.workload.sqs.book import Delivery, Queue
 from logcluster.sim.workload.sqs.client import SqsClient
 from logcluster.sim.workload.sqs.roles import BATCH_MAX
 

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from logcluster.check.sqs_book import Call, Delivery, Message, Queue, Send, Write
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.sqs.book import Call, Delivery, Message, Queue, Send, Write
 from logcluster.sim.workload.sqs.connection import Connection
 from logcluster.sim.world import World
 

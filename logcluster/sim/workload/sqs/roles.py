@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from logcluster.sim.workload.sqs.book import Delivery, Message, Queue
+from logcluster.check.sqs_book import Delivery, Message, Queue
 from logcluster.sim.workload.sqs.client import SqsClient, address, arn
 
 BATCH_MAX: Final = 10

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from logcluster.sim.workload.sqs.book import Delivery, Queue
+from logcluster.check.sqs_book import Delivery, Queue
 from logcluster.sim.workload.sqs.client import SqsClient
 
 WAIT_S: Final = 20

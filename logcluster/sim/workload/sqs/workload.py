@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Final
 from unittest.mock import patch
 
+from logcluster.check.sqs_book import ANOMALIES, Queue
+from logcluster.check.sqs_rules import Judge
 from logcluster.core.queues import lease_runs
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.sim.event_loop import SimulationError
@@ -19,10 +21,8 @@ from logcluster.sim.faults.plan import Plan
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.sqs import roles
 from logcluster.sim.workload.sqs.ambush import Ambush
-from logcluster.sim.workload.sqs.book import ANOMALIES, Queue
 from logcluster.sim.workload.sqs.client import Shared, SqsClient
 from logcluster.sim.workload.sqs.clocks import ClockErrors
-from logcluster.sim.workload.sqs.rules import Judge
 from logcluster.sim.workload.sqs.waking import Waking
 from logcluster.sim.world import World
 
@@ -153,11 +153,8 @@ class SqsWorkload:
 
     def _judge(self, *, is_drained: bool) -> None:
         judge = Judge(self._shared.messages, self._clocks.spread_ms)
-        self._report_all(judge.violations())
-        self._report_all(judge.losses() if is_drained and not self._reported["sqs-not-woken"] else ())
-
-    def _report_all(self, violations: Iterable[tuple[str, str]]) -> None:
-        for name, detail in violations:
+        losses = judge.losses() if is_drained and not self._reported["sqs-not-woken"] else ()
+        for name, detail, _ in (*judge.violations(), *losses):
             self._report(name, detail)
 
     def _spawn(self, client: SqsClient, role: Role) -> asyncio.Task[None]:
@@ -201,5 +198,6 @@ class SqsWorkload:
             found = [one for queue in queues for one in await roles.leftovers(client, queue)]
             empty_count = 0 if found else empty_count + 1
             if found and client.now_ms > deadline_ms:
-                self._report_all(("sqs-stuck", detail) for detail in found)
+                for detail in found:
+                    self._report("sqs-stuck", detail)
                 return

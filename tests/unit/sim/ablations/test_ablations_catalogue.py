@@ -10,6 +10,8 @@ from types import CodeType
 import pytest
 
 from logcluster.check import checker
+from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
+from logcluster.check.sqs_book import ANOMALIES as SQS_ANOMALIES
 from logcluster.sim import ablations
 from logcluster.sim.ablations import ABLATIONS, DORMANT, Ablation
 from logcluster.sim.ablations.editing import Patch
@@ -21,10 +23,8 @@ from logcluster.sim.standby.book import ANOMALIES as STANDBY_ANOMALIES
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
 from logcluster.sim.workload.jobs import ANOMALIES as JOB_ANOMALIES
 from logcluster.sim.workload.kafka.actor import ANOMALIES as KAFKA_ANOMALIES
-from logcluster.sim.workload.mqtt.book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 from logcluster.sim.workload.scheduling import ANOMALIES as SCHEDULE_ANOMALIES
-from logcluster.sim.workload.sqs.book import ANOMALIES as SQS_ANOMALIES
 
 EVERY = {**ABLATIONS, **DORMANT}
 CASES = [pytest.param(ablation, id=name) for name, ablation in EVERY.items()]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.sim.workload.mqtt.book import Book, Delivery, Fate, Message, Session, Subscription
-from logcluster.sim.workload.mqtt.rules import Judge
+from logcluster.check.mqtt_book import Book, Delivery, Fate, Message, Session, Subscription
+from logcluster.check.mqtt_rules import Judge
 
 
 class Story:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.sim.workload.sqs.book import Call, Delivery, Message, Queue, Send, Write
+from logcluster.check.sqs_book import Call, Delivery, Message, Queue, Send, Write
+from logcluster.check.sqs_rules import Judge
 from logcluster.sim.workload.sqs.clocks import ClockErrors
-from logcluster.sim.workload.sqs.rules import Judge
 from logcluster.sim.world import World
 
 CALL_MS = 10
@@ -56,10 +56,10 @@ class Story:
         return Judge(self.messages, lambda _start_ms, _end_ms: self._clock_spread_ms)
 
     def verdict(self) -> set[str]:
-        return {name for name, _ in self._judge().violations()}
+        return {name for name, *_ in self._judge().violations()}
 
     def has_lost(self) -> bool:
-        return any(name == "sqs-lost" for name, _ in self._judge().losses())
+        return any(name == "sqs-lost" for name, *_ in self._judge().losses())
 
 
 def test_an_sqs_message_is_lost_until_somebody_tries_to_delete_it() -> None:

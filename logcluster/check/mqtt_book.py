@@ -1,4 +1,4 @@
-"""What the MQTT devices did and saw. `rules` judges it against the log.
+"""What the MQTT devices did and saw. `mqtt_rules` judges it against the log.
 
 Events are ordered by ticks of one counter, because many happen in the same virtual millisecond.
 """
@@ -11,8 +11,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, Literal, NamedTuple
-
-from logcluster.sim.workload.mqtt.packets import Content
 
 ANOMALIES: Final = {
     "mqtt-not-stored": "a message that was acknowledged is in the log",
@@ -42,6 +40,16 @@ REPORTS_PER_ANOMALY_MAX: Final = 3
 NEVER: Final = math.inf
 
 Fate = Literal["published", "discarded", "either"]
+
+
+class Content(NamedTuple):
+    """What a PUBLISH or a will carries. The number is also a user property, which identifies an empty payload."""
+
+    number: int
+    topic: bytes
+    payload: bytes
+    qos: int
+    retain: bool
 
 
 @dataclass(slots=True, eq=False)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import combinations, pairwise
 from typing import Final, TypeAlias
 
+from logcluster.check.mqtt_book import NEVER, Book, Delivery, Message, Session, Subscription
 from logcluster.core.mqtt.topics import matches, split_share
-from logcluster.sim.workload.mqtt.book import NEVER, Book, Delivery, Message, Session, Subscription
 
 Violations: TypeAlias = Iterator[tuple[str, str]]
 
@@ -32,6 +32,16 @@ def _must_precede(earlier: Message, later: Message) -> bool:
         return earlier.session is later.session
     # A broker may fail to store one message of a connection and still store the next.
     return earlier.acknowledged < NEVER and len(earlier.connections) == 1 and earlier.connections == later.connections
+
+
+def repeat_anomaly(deliveries: Sequence[Delivery], copies: int) -> str | None:
+    """Name the rule, if any, that a session's deliveries of one message violate, given its copies in the log."""
+    if len(deliveries) <= copies:
+        return None
+    per_connection = Counter(one.connection for one in deliveries)
+    if sum(one.qos != 1 for one in deliveries) > copies or max(per_connection.values()) > copies:
+        return "mqtt-repeated"
+    return "mqtt-unmarked-repeat" if sum(not one.is_repeat for one in deliveries) > copies else None
 
 
 class Judge:
@@ -134,15 +144,8 @@ class Judge:
             if not delivery.is_retained:
                 live[delivery.number].append(delivery)
         for number, deliveries in live.items():
-            copies = len(self._positions[number])
-            if len(deliveries) <= copies:
-                continue
-            detail = f"{session.client_id} received {self._book.messages[number]} as {deliveries}"
-            per_connection = Counter(one.connection for one in deliveries)
-            if sum(one.qos != 1 for one in deliveries) > copies or max(per_connection.values()) > copies:
-                yield "mqtt-repeated", detail
-            elif sum(not one.is_repeat for one in deliveries) > copies:
-                yield "mqtt-unmarked-repeat", detail
+            if name := repeat_anomaly(deliveries, len(self._positions[number])):
+                yield name, f"{session.client_id} received {self._book.messages[number]} as {deliveries}"
 
     def _delivery_order(self, session: Session) -> Violations:
         streams: defaultdict[tuple[bytes, bool], dict[int, int]] = defaultdict(dict)

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import combinations, pairwise, permutations, product
 from typing import Final
 
-from logcluster.sim.workload.sqs.book import NEVER, Call, Delivery, Message, Queue, Write, possibly_last
+from logcluster.check.sqs_book import NEVER, Call, Delivery, Message, Queue, Write, possibly_last
 
 DEDUPLICATION_MS: Final = 300_000
 ROUNDING_MS: Final = 2
 """Brokers count whole milliseconds, on two clocks."""
 
-Violations = Iterator[tuple[str, str]]
+Violations = Iterator[tuple[str, str, Message]]
+"""The name of each anomaly, its description, and the message that it concerns."""
 
 
 class Judge:
-    """Applies the rules of `book.ANOMALIES` that need the whole history.
+    """Applies the rules of `sqs_book.ANOMALIES` that need the whole history.
 
     Args:
         clock_spread_ms: how far the brokers' clocks disagreed or jumped between two times.
@@ -28,7 +29,7 @@ class Judge:
         self._clock_spread_ms = clock_spread_ms
 
     def violations(self) -> Violations:
-        """Yield the name and the detail of everything that has happened but must not."""
+        """Yield everything that has happened but must not."""
         groups: dict[tuple[Queue, str], list[Message]] = defaultdict(list)
         for message in self._messages:
             if message.queue.is_moved:
@@ -56,12 +57,16 @@ class Judge:
             sends = [send for send in message.acknowledged if send.identity not in deleted]
             if sends and not (is_renamed and deleted) and not _purges_after(message):
                 last = f"after {message.deliveries[-1]}" if message.deliveries else "without a delivery"
-                yield "sqs-lost", f"{message}, acknowledged by {message.queue.name} as {sends[0]}, is gone {last}"
+                yield (
+                    "sqs-lost",
+                    f"{message}, acknowledged by {message.queue.name} as {sends[0]}, is gone {last}",
+                    message,
+                )
 
     def _slack_ms(self, start_ms: float, end_ms: float) -> int:
         return self._clock_spread_ms(min(start_ms, end_ms), max(start_ms, end_ms)) + ROUNDING_MS
 
-    def _is_hidden(self, delivery: Delivery, at_ms: float) -> bool:
+    def is_hidden(self, delivery: Delivery, at_ms: float) -> bool:
         """Whether the lease certainly had not ended.
 
         An acknowledged change proves that the lease lasted until then, unless it only asked for the end.
@@ -71,7 +76,7 @@ class Judge:
         return at_ms < until_ms and at_ms < until_ms - self._slack_ms(delivery.call.start_ms, at_ms)
 
     def _is_in_flight(self, delivery: Delivery, at_ms: float) -> bool:
-        return not may_be_removed(delivery.message, at_ms) and self._is_hidden(delivery, at_ms)
+        return not may_be_removed(delivery.message, at_ms) and self.is_hidden(delivery, at_ms)
 
     def _delay(self, message: Message) -> Violations:
         def visible_ms(call: Call) -> float:
@@ -81,67 +86,79 @@ class Judge:
         until_ms = min(visible_ms(send.call) for send in message.sends)
         for delivery in message.deliveries:
             if delivery.call.end_ms < until_ms - self._slack_ms(message.first_sent_ms, delivery.call.end_ms):
-                yield "sqs-delay", f"{delivery} precedes the end of its delay at {until_ms:.0f} ms"
+                yield "sqs-delay", f"{delivery} precedes the end of its delay at {until_ms:.0f} ms", message
 
     def _deduplication(self, message: Message) -> Violations:
         first_ms = message.first_sent_ms
-        last_ms = max(call.end_ms for call in (*(one.call for one in message.acknowledged), *_receives(message)))
-        if last_ms - first_ms + self._slack_ms(first_ms, last_ms) < DEDUPLICATION_MS:
-            yield "sqs-stored-twice", f"{message} has the sequence numbers {sorted(_identities(message))}"
+        calls = [one.call for one in message.acknowledged] + [one.call for one in _own_deliveries([message])]
+        last_ms = max(call.end_ms for call in calls)
+        if message.queue.is_resent or last_ms - first_ms + self._slack_ms(first_ms, last_ms) < DEDUPLICATION_MS:
+            yield "sqs-stored-twice", f"{message} is stored as {sorted(_identities(message))}", message
 
     def _leases(self, deliveries: Sequence[Delivery]) -> Violations:
         for earlier, later in permutations(deliveries, 2):
-            if earlier.count < later.count or earlier.call.precedes(later.call):
+            # Without receive counts, overlapping calls have a known order only if the reverse is impossible.
+            is_first = earlier.count < later.count if earlier.count else self.is_hidden(later, earlier.call.end_ms)
+            if is_first or earlier.call.precedes(later.call):
                 yield from self._succession(earlier, later)
         for delivery in deliveries:
             for call in delivery.omissions:
                 if self._is_in_flight(delivery, call.end_ms):
-                    yield "sqs-attempt", f"the repeat at {call.end_ms:.0f} ms did not return {delivery}"
+                    yield (
+                        "sqs-attempt",
+                        f"the repeat at {call.end_ms:.0f} ms did not return {delivery}",
+                        delivery.message,
+                    )
 
     def _succession(self, earlier: Delivery, later: Delivery) -> Violations:
         """A delete during the lease is final. A later one may miss a dead letter, or a FIFO message in flight."""
         is_always_final = later.queue is earlier.queue and not earlier.queue.is_fifo
         for delete in earlier.deletes:
-            is_final = self._is_hidden(earlier, delete.end_ms) or (is_always_final and delete.precedes(later.call))
+            is_final = self.is_hidden(earlier, delete.end_ms) or (is_always_final and delete.precedes(later.call))
             if delete.is_acknowledged and is_final:
-                yield "sqs-deleted-returns", f"{later} follows {earlier}, which was deleted at {delete.end_ms:.0f} ms"
+                detail = f"{later} follows {earlier}, which was deleted at {delete.end_ms:.0f} ms"
+                yield "sqs-deleted-returns", detail, later.message
                 return
-        if self._is_hidden(earlier, later.call.end_ms):
-            yield "sqs-early", f"{later} is within the lease of {earlier}: {earlier.timeouts}"
+        if self.is_hidden(earlier, later.call.end_ms):
+            yield "sqs-early", f"{later} is within the lease of {earlier}: {earlier.timeouts}", later.message
 
     def _dead_letters(self, message: Message) -> Violations:
         originals = [one for one in message.deliveries if one.queue is message.queue]
         letters = [one for one in message.deliveries if one.queue is not message.queue]
         for one, other in combinations(letters, 2):
-            is_repeated = one.identity == other.identity and one.count == other.count
+            is_repeated = one.identity == other.identity and 0 < one.count == other.count
             if is_repeated or (message.queue.is_fifo and one.identity != other.identity):
-                yield "sqs-dead-letter-twice", f"{one} and {other} are different dead letters"
+                yield "sqs-dead-letter-twice", f"{one} and {other} are different dead letters", message
         for letter in letters[:1]:
             limits = message.queue.values("maxReceiveCount", Call(message.first_sent_ms, letter.call.end_ms))
-            if letter.count <= min(limits, default=0):
-                yield "sqs-receive-count", f"{letter} left its queue before maxReceiveCount {min(limits)}"
+            if 0 < letter.count <= min(limits, default=0):
+                yield "sqs-receive-count", f"{letter} left its queue before maxReceiveCount {min(limits)}", message
         for original, letter in product(originals, letters):
             if not message.queue.is_fifo and original.identity != letter.identity:
                 continue
             if letter.call.precedes(original.call):
-                yield "sqs-dead-letter-twice", f"{original} follows {letter}"
+                yield "sqs-dead-letter-twice", f"{original} follows {letter}", message
             else:
                 yield from self._succession(original, letter)
 
     def _overlaps(self, group: Sequence[Message]) -> Violations:
-        deliveries = [one for message in group for one in message.deliveries if one.queue is message.queue]
-        for one, other in combinations(deliveries, 2):
-            if one.batch is other.batch or one.message is other.message:
-                continue
-            if not self._may_follow(one, other) and not self._may_follow(other, one):
-                yield "sqs-group-overlap", f"{one} and {other} were in flight together"
+        in_flight: list[Delivery] = []
+        for other in sorted(_own_deliveries(group), key=lambda one: one.call.start_ms):
+            in_flight = [one for one in in_flight if self._is_in_flight(one, other.call.start_ms)]
+            for one in in_flight:
+                if one.batch is other.batch or one.message is other.message:
+                    continue
+                if not self._may_follow(one, other) and not self._may_follow(other, one):
+                    yield "sqs-group-overlap", f"{one} and {other} were in flight together", other.message
+            in_flight.append(other)
 
     def _may_follow(self, earlier: Delivery, later: Delivery) -> bool:
         return not later.call.precedes(earlier.call) and not self._is_in_flight(earlier, later.call.end_ms)
 
 
-def _receives(message: Message) -> list[Call]:
-    return [one.call for one in message.deliveries if one.queue is message.queue]
+def _own_deliveries(messages: Iterable[Message]) -> list[Delivery]:
+    """The deliveries other than those of dead letters."""
+    return [one for message in messages for one in message.deliveries if one.queue is message.queue]
 
 
 def _identities(message: Message) -> set[str]:
@@ -174,30 +191,36 @@ def _purges(message: Message) -> Violations:
         stored += [one.call for one in message.deliveries if one.identity == delivery.identity]
         for purge in delivery.queue.purges:
             if purge.is_acknowledged and purge.precedes(delivery.call) and any(one.precedes(purge) for one in stored):
-                yield "sqs-purged-returns", f"{delivery} follows the purge at {purge.end_ms:.0f} ms"
+                yield "sqs-purged-returns", f"{delivery} follows the purge at {purge.end_ms:.0f} ms", message
                 return
 
 
 def _counts(deliveries: Sequence[Delivery]) -> Violations:
-    for one, other in combinations(sorted(deliveries, key=lambda delivery: delivery.call.end_ms), 2):
-        if one.count == other.count or (one.call.precedes(other.call) and one.count > other.count):
-            yield "sqs-receive-count", f"{other} follows {one}"
-    for delivery in deliveries:
+    deliveries = sorted(deliveries, key=lambda delivery: delivery.call.end_ms)
+    for one, other in combinations(deliveries, 2):
+        if 0 < one.count == other.count or (one.call.precedes(other.call) and one.count > other.count):
+            yield "sqs-receive-count", f"{other} follows {one}", one.message
+    for rank, delivery in enumerate(deliveries, 1):
         limits = delivery.queue.values("maxReceiveCount", Call(delivery.message.first_sent_ms, delivery.call.end_ms))
-        if limits and delivery.count > max(limits):
-            yield "sqs-receive-count", f"{delivery} exceeds maxReceiveCount {max(limits)}"
+        if limits and (delivery.count or rank) > max(limits):
+            yield "sqs-receive-count", f"{delivery} exceeds maxReceiveCount {max(limits)}", delivery.message
 
 
 def _order(group: Sequence[Message]) -> Violations:
-    stored = [message for message in group if message.acknowledged]
-    for earlier, later in pairwise(stored):
-        if int(min(_identities(earlier))) >= int(min(_identities(later))):
-            yield "sqs-order", f"{later} was stored before {earlier}"
-    for earlier, later in combinations(stored, 2):
-        if any(one.queue is not earlier.queue for one in earlier.deliveries):
-            continue  # nobody knows when it became a dead letter
-        for delivery in later.deliveries:
-            if delivery.queue is not later.queue or may_be_removed(earlier, delivery.call.end_ms):
-                continue
-            if all(one.message is not earlier for one in delivery.batch[: delivery.batch.index(delivery)]):
-                yield "sqs-order", f"{delivery} overtakes {earlier}"
+    for earlier, later in pairwise(message for message in group if message.acknowledged):
+        first, second = min(_identities(earlier)), min(_identities(later))
+        if first.isdecimal() and second.isdecimal() and int(first) >= int(second):
+            yield "sqs-order", f"{later} was stored before {earlier}", later
+    stored = [message for message in group if message.acknowledged or message.queue.is_resent]
+    # Nobody knows when a dead letter left its group.
+    waiting = deque(message for message in stored if all(one.queue is message.queue for one in message.deliveries))
+    for delivery in sorted(_own_deliveries(stored), key=lambda one: one.call.end_ms):
+        while waiting and may_be_removed(waiting[0], delivery.call.end_ms):
+            waiting.popleft()
+        given = [one.message for one in delivery.batch[: delivery.batch.index(delivery)]]
+        for earlier in waiting:
+            if earlier.number >= delivery.message.number:
+                break
+            if earlier not in given and not may_be_removed(earlier, delivery.call.end_ms):
+                yield "sqs-order", f"{delivery} overtakes {earlier}", delivery.message
+                break

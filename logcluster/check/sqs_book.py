@@ -1,6 +1,6 @@
-"""What the SQS clients did and saw. `rules` judges it.
+"""What the SQS clients did and saw. `sqs_rules` judges it.
 
-Times are exact virtual milliseconds, which no fault changes. A request takes effect between its start and its end.
+Times are milliseconds of one clock that no fault changes. A request takes effect between its start and its end.
 """
 
 from __future__ import annotations
@@ -62,12 +62,15 @@ class Queue:
 
     Attributes:
         is_moved: move tasks take or add messages, which may repeat them. Only their loss is judged.
+        is_resent: senders repeat each message until it is acknowledged, all within the de-duplication interval. A FIFO
+            queue then has no excuse for a gap or a second copy.
         attributes: the writes of each numeric attribute.
     """
 
     name: str
     dead_letters: Queue | None = None
     is_moved: bool = False
+    is_resent: bool = False
     attributes: dict[str, list[Write]] = field(default_factory=dict)
     purges: list[Call] = field(default_factory=list)
 
@@ -92,8 +95,9 @@ class Delivery:
     """One lease of a stored message.
 
     Attributes:
-        identity: distinguishes the stored copies of a message. It is the message ID, which a dead letter keeps, or
-            the sequence number in a FIFO queue.
+        identity: distinguishes the stored copies of a message. It is the message ID, which a dead letter keeps. In
+            a FIFO queue it may be the sequence number, whose order is then checked too.
+        count: the receive count, or 0 if it is unknown.
         batch: the deliveries of the response, in order.
         timeouts: the receive and every later call that sets the visibility timeout, in seconds.
         omissions: the repeats of the receive attempt that did not return it.
