@@ -33,6 +33,16 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for queue sessions, long polls for leases, and the queue partitions that they load."""
     message_ids_bytes_max: Dynamic[PoolBytes] = 64 * MIB
     """Memory for the message IDs within their de-duplication window, about 31 bytes for each."""
+    amqp_channels_bytes_max: Dynamic[PoolBytes] = 96 * MIB
+    """Memory for AMQP channels, consumers, and unacknowledged or unsent deliveries."""
+    amqp_commands_bytes_max: Dynamic[PoolBytes] = 16 * MIB
+    """Memory for AMQP commands that wait in their channels. Beyond it, their connections are not read."""
+    amqp_messages_bytes_max: Dynamic[PoolBytes] = 136 * MIB
+    """Memory for the messages in exclusive queues, their dead letters, and uncommitted AMQP messages."""
+    definitions_bytes_max: Dynamic[PoolBytes] = 96 * MIB
+    """Memory for the exchanges, bindings and AMQP, SQS and MNS queues that users declare in the whole cluster."""
+    unconfirmed_messages_bytes_max: Dynamic[PoolBytes] = 128 * MIB
+    """Memory for AMQP, MQTT, SQS and MNS messages that wait to be stored."""
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each pool by its name."""

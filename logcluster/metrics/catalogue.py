@@ -467,7 +467,7 @@ QUEUES: Final = (
     ),
     _gauge("logcluster_relay_pending_bytes", "Messages that the broker has published and that await confirmation."),
     _gauge("logcluster_relay_light_queues", "Exclusive queues and reply queues in the broker's memory."),
-    _gauge("logcluster_relay_light_queue_bytes", "Memory used by the messages of those queues; at most 256 MiB."),
+    _gauge("logcluster_relay_light_queue_bytes", "Memory used by the messages of those queues."),
     _counter(
         "logcluster_relay_dropped_dead_letters_total",
         "Messages that a dead-letter exchange could not deliver, by cause.",

@@ -35,6 +35,7 @@ class CatalogComponent(Component):
             broker_id=context.node_id,
             metadata=context.loader,
             clock=context.clock,
+            pools=context.pools,
             turns=context.turns,
             on_fault=context.on_fault,
             may_be_fenced=context.lifecycle.may_be_fenced,

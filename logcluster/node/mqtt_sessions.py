@@ -75,7 +75,7 @@ class MqttSessions(Component):
         for runtime in self.runtimes.values():
             runtime.listen(self.host)
         carrier = LaneCarrier(context.channels, context.produce, broker_id=context.node_id)
-        publisher = FencedPublisher(environment, carrier, self._scope)
+        publisher = FencedPublisher(environment, carrier, context.pools["unconfirmed_messages"], self._scope)
         relay = context.components.require(RelayComponent)
         relay.pending_sizes.append(lambda: publisher.pending_bytes)
         self.requests = MqttRequests(

@@ -63,6 +63,7 @@ class RelayComponent(Component):
             peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),
             metadata=context.loader,
             producer_ids=context.producer_ids,
+            pools=context.pools,
             make_letter=dead_letter,
             check_dead_letters=self._rights.check_dead_letters,
             clock=context.clock,

@@ -35,7 +35,7 @@ class CatalogRecordCodec(RecordCodec[Record]):
         return Record(key[len(self._prefix) :], value) if key.startswith(self._prefix) else None
 
 
-def encode_entry(entry: Entry) -> bytes:
+def encode_entry(entry: Entry, creator: str = "") -> bytes:
     match entry:
         case VirtualHost():
             message = pb.CatalogEntry(virtual_host=entry.name)
@@ -52,7 +52,13 @@ def encode_entry(entry: Entry) -> bytes:
             message = pb.CatalogEntry(topic_removal=removal)
     if isinstance(entry, Exchange | NamedQueue | Binding):
         message.author = entry.author
+    message.creator = creator
     return message.SerializeToString(deterministic=True)
+
+
+def decode_creator(value: bytes) -> str:
+    """Return the creator in a value that `decode_entry` has accepted."""
+    return pb.CatalogEntry.FromString(value).creator
 
 
 def decode_entry(value: bytes) -> Entry | None:

@@ -14,8 +14,11 @@ from logcluster.api.amqp.commands import Commands
 from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.errors import AmqpError, ReplyCode
+from logcluster.api.amqp.memory import UNRESERVED_BYTES_MAX
 from logcluster.broker.relay.ports import BODY_SIZE_BYTES_MAX
 from logcluster.core.amqp.frames import HEADER, METHOD
+from logcluster.model.errors import LimitExceeded
+from logcluster.rpc.request_budget import Lease
 
 COMMAND_OVERHEAD_BYTES: Final = 512
 COMMAND_COST: Final = 25
@@ -33,7 +36,12 @@ class Channel:
     """
 
     def __init__(self, context: ConnectionContext, number: int, on_closed: Callable[[int], None]) -> None:
-        self.commands = Commands(context, number, self.fail)
+        try:
+            self.commands = Commands(context, number, self.fail)
+        except LimitExceeded as error:  # as for RabbitMQ's limit on a user's channels
+            raise AmqpError(ReplyCode.NOT_ALLOWED, error.message) from error
+        self._leases: dict[Command, Lease] = {}
+        """Large messages in the backlog stay in the request budget, so that further ones wait before they are read."""
         self._context = context
         self._number = number
         self._on_closed = on_closed
@@ -72,13 +80,14 @@ class Channel:
             memory.progress(incoming)
         else:
             self._incoming = None
-            memory.end(incoming)
             self._submit(incoming)
+            memory.end(incoming)  # last, or the memory of a message that has to wait would be granted to the next one
 
     def _refuse_frame(self, error: Exception, cause: bytes) -> None:
         """Take no more commands. Those that came before the frame are still applied."""
         refusal = self._context.listener.reportable(error)
         if refusal.is_channel_error:
+            self._context.report("amqp_message_size")  # no other error in a frame leaves the connection open
             self._refusal = refusal, cause
             self.finish()
         else:
@@ -115,11 +124,23 @@ class Channel:
     def _submit(self, command: Command) -> None:
         if self._backlog is not None:
             self._backlog.append(command)
-            self._context.backlog_bytes += _size_bytes(command)
+            self._charge(command)
         elif (rest := self._start(command)) is not None:
             self._backlog = deque([command])
-            self._context.backlog_bytes += _size_bytes(command)
+            self._charge(command)
             self._context.spawn(self._run(rest, self._backlog))
+
+    def _charge(self, command: Command) -> None:
+        context, size_bytes = self._context, _size_bytes(command)
+        context.count_backlog(size_bytes)
+        if size_bytes > UNRESERVED_BYTES_MAX:
+            self._leases[command] = context.listener.budget.charge(context.session.caller, size_bytes)
+
+    def _release(self, command: Command) -> None:
+        size_bytes = _size_bytes(command)
+        self._context.count_backlog(-size_bytes)
+        if size_bytes > UNRESERVED_BYTES_MAX:
+            self._leases.pop(command).release()
 
     def _start(self, command: Command) -> Awaitable[None] | None:
         try:
@@ -138,7 +159,7 @@ class Channel:
                     await rest
                 except Exception as error:  # noqa: BLE001 - other channels and connections go on
                     self._fail_with(error, backlog[0])
-            context.backlog_bytes -= _size_bytes(backlog.popleft())
+            self._release(backlog.popleft())
             context.on_progress()
             if not backlog:
                 self._backlog = None

@@ -34,12 +34,9 @@ from logcluster.model.errors import (
     OverloadedError,
     RequestError,
 )
-from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, ConnectionDescription
 
 CLOSE_OK_TIMEOUT_MS: Final = 3_000
-BACKLOG_BYTES_MAX: Final = 4 * MIB
-"""While the commands that wait in a connection's channels are larger than this, it is not read."""
 
 
 class AmqpConnection(ClientConnection):
@@ -138,7 +135,9 @@ class AmqpConnection(ClientConnection):
         context = self._open
         if context is None or self._is_ending:
             return self._method is None
-        is_short = context.backlog_bytes >= BACKLOG_BYTES_MAX or (context.memory.is_waiting and not self._is_dropped)
+        is_short = context.backlog_bytes >= context.backlog_bytes_max or (
+            context.memory.is_waiting and not self._is_dropped
+        )
         return not (is_short or self._method is not None or self.socket.is_clogged)
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
@@ -183,13 +182,15 @@ class AmqpConnection(ClientConnection):
         if number in self._channels:
             raise AmqpError(ReplyCode.CHANNEL_ERROR, "second 'channel.open' seen")
         if number > (limit := self._tuning.channels_max):
+            self._open.report("amqp.channels_max")
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"channel {number} exceeds the negotiated channel_max ({limit})")
         self._channels[number] = Channel(self._open, number, self._forget_channel)
         self.listener.totals.channels += 1
         self.socket.send(methods.encode(number, methods.Channel.OpenOk))
 
     def _forget_channel(self, number: int) -> None:
-        if self._channels.pop(number, None) is not None:
+        if (channel := self._channels.pop(number, None)) is not None:
+            channel.commands.deliveries.release()
             self.listener.totals.channels -= 1
 
     # The connection's own methods
@@ -303,7 +304,7 @@ class AmqpConnection(ClientConnection):
         assert self._open is not None, "only an open connection has channels"
         # In a cluster without users, the first declaration creates the virtual host.
         self._had_virtual_host = self._had_virtual_host or self._open.session.has_virtual_host
-        if self._open.backlog_bytes < BACKLOG_BYTES_MAX // 2:
+        if self._open.backlog_bytes < self._open.backlog_bytes_max // 2:
             self._intake.resume()
 
     # What the listener and operators use

@@ -30,6 +30,8 @@ HELD_BYTES_MAX: Final = 32 * MIB
 """Of the deliveries that wait for one connection's socket. Further ones go back to their queues."""
 TURN_S: Final = 0.1
 """How long the shared prefetch is kept for a consumer that had to give a message back."""
+RESTRICTED_RETRY_S: Final = 1.0
+"""How often a restricted channel checks whether the user's other channels have released memory."""
 DELIVERY_OVERHEAD_BYTES: Final = 256
 
 
@@ -71,6 +73,7 @@ class Consumers:
         self._passed_over: dict[_Subscription, None] = {}
         self._turn_timer: asyncio.TimerHandle | None = None
         self._quota_timer: asyncio.TimerHandle | None = None
+        self._retry_timer: asyncio.TimerHandle | None = None
         self._held_notices: list[bytes] | None = None
         self._own_turn_cost = 0
         """What may still be spent on large properties although the turn's budget is used up."""
@@ -89,10 +92,13 @@ class Consumers:
         if tag in self._by_tag:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag '{tag}'")
         if len(self._by_tag) >= CONSUMERS_MAX:
+            self._context.report("amqp_consumers_per_channel")
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"reached maximum ({CONSUMERS_MAX}) of consumers per channel")
         if self._context.consumer_count >= CONNECTION_CONSUMERS_MAX:
+            self._context.report("amqp_consumers_per_connection")
             message = f"reached maximum ({CONNECTION_CONSUMERS_MAX}) of consumers per connection"
             raise AmqpError(ReplyCode.NOT_ALLOWED, message)
+        self._deliveries.check_room()
         one = _Subscription(self, tag)
         queue, one.consumer = await self._subscribe(name, one, options, is_no_ack)
         one.window = self._prefetch.add(is_no_ack=is_no_ack)
@@ -181,7 +187,7 @@ class Consumers:
         self._is_closed = True
         for one in list(self._by_tag.values()):
             self._end(one)
-        for timer in (self._turn_timer, self._quota_timer):
+        for timer in (self._turn_timer, self._quota_timer, self._retry_timer):
             if timer is not None:
                 timer.cancel()
 
@@ -199,10 +205,16 @@ class Consumers:
             self._end_turn(one)
         one.held.extend(deliveries)
         context.held_bytes += size_bytes
+        self._deliveries.held_bytes += size_bytes
         self._write(one)
-        if one.held and context.held_bytes > HELD_BYTES_MAX:
+        if one.held and self._holds_too_much():
             self._give_back(one)
         self.refill_soon()
+
+    def _holds_too_much(self) -> bool:
+        self._deliveries.recount()
+        context = self._context
+        return context.held_bytes > HELD_BYTES_MAX or (self._prefetch.is_restricted and not context.has_room())
 
     def _write(self, one: _Subscription) -> None:
         context, source, number = self._context, one.source, self._number
@@ -228,6 +240,7 @@ class Consumers:
         if sent:
             size_bytes = _size_bytes(sent)
             context.held_bytes -= size_bytes
+            self._deliveries.held_bytes -= size_bytes
             self._deliveries.sent(source, sent, is_no_ack=is_no_ack)
             self._throttle(size_bytes - DELIVERY_OVERHEAD_BYTES * len(sent))
         if one.held and len(sent) == room:  # the limit was lowered, or other consumers have used the shared one
@@ -249,7 +262,9 @@ class Consumers:
     def _give_back(self, one: _Subscription) -> None:
         if held := list(one.held):
             one.held.clear()
-            self._context.held_bytes -= _size_bytes(held)
+            size_bytes = _size_bytes(held)
+            self._context.held_bytes -= size_bytes
+            self._deliveries.held_bytes -= size_bytes
             one.window.credit = 0
             one.consumer.withdraw()
             one.consumer.give_back(held)
@@ -279,6 +294,9 @@ class Consumers:
         for one in subscriptions:
             if one.held:
                 self._write(one)
+        self._deliveries.recount()
+        if self._prefetch.is_restricted and subscriptions and self._retry_timer is None:
+            self._retry_timer = asyncio.get_running_loop().call_later(RESTRICTED_RETRY_S, self._retry)
         turn = self._turn()
         for one in subscriptions:
             window = one.window
@@ -291,6 +309,10 @@ class Consumers:
             if (count := wanted - window.credit) > 0:
                 window.credit = wanted
                 one.consumer.grant(count)
+
+    def _retry(self) -> None:
+        self._retry_timer = None
+        self.refill()
 
     def _turn(self) -> _Subscription | None:
         """Return the consumer that gets the shared room alone. Otherwise the nearest queue would always take it."""

@@ -13,7 +13,12 @@ from logcluster.api.amqp.link import Link
 from logcluster.api.amqp.listener import AmqpListener
 from logcluster.api.amqp.memory import ContentMemory
 from logcluster.broker.requests.routing_session import RoutingSession
+from logcluster.model.limits import KIB, MIB
 
+BACKLOG_BYTES_MAX: Final = 4 * MIB
+"""While the commands that wait in a connection's channels are larger than this, it is not read."""
+SHORT_BACKLOG_BYTES_MAX: Final = 16 * KIB
+"""The same, while its user has no room in `pools.amqp_commands_bytes_max`."""
 GETS_MAX: Final = 16
 """The number of `basic.get` that one connection has in progress. Each may bring a message of several megabytes."""
 
@@ -49,9 +54,21 @@ class ConnectionContext:
     transaction_bytes: int = 0
     published_count: int = 0
     delivered_count: int = 0
+    backlog_bytes_max: int = BACKLOG_BYTES_MAX
     is_ending: bool = False
     gets: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(GETS_MAX))
     tasks: dict[asyncio.Task[None], None] = field(default_factory=dict)
+
+    def count_backlog(self, change_bytes: int) -> None:
+        """Count a command that starts or stops waiting, and update `backlog_bytes_max`."""
+        pool, user = self.listener.pools["amqp_commands"], self.session.caller.principal
+        pool.add(user, change_bytes)
+        self.backlog_bytes += change_bytes
+        self.backlog_bytes_max = BACKLOG_BYTES_MAX if pool.fits(user, 1) else SHORT_BACKLOG_BYTES_MAX
+
+    def report(self, limit: str) -> None:
+        """Log and count that a limit has refused this connection's user."""
+        self.listener.pools.report(limit, self.session.caller.principal)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start work that must complete before the connection's exclusive queues are deleted."""

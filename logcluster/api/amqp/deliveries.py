@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Final
 
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.prefetch import Prefetch, Window
@@ -13,6 +14,13 @@ from logcluster.core.amqp.messages import Content, to_delivery, with_delivery_co
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import Delivered
+
+CHANNEL_BYTES: Final = 4_500
+SOURCE_BYTES: Final = 2_500
+UNSETTLED_BYTES: Final = 450
+"""The body of a delivery is not kept, so this does not depend on its size."""
+HEADROOM_DIVISOR: Final = 32
+"""Deliveries leave this part of the pool free in each share, so that the user can still start consumers."""
 
 
 class Source:
@@ -44,7 +52,14 @@ Tagged = tuple[int, tuple[Source, Delivered]]
 
 
 class Deliveries:
-    """The messages that one channel has handed to its client."""
+    """The messages that one channel has handed to its client. It charges them and the channel to the user.
+
+    Attributes:
+        held_bytes: of the deliveries that wait for the socket.
+
+    Raises:
+        LimitExceeded: the user's share has no room for another channel.
+    """
 
     def __init__(self, context: ConnectionContext) -> None:
         self.prefetch = Prefetch()
@@ -52,6 +67,38 @@ class Deliveries:
         self._context = context
         self._sources: dict[Source, None] = {}
         self._uncommitted: list[tuple[list[Tagged], Outcome]] = []
+        self._pool, self._user = context.listener.pools["amqp_channels"], context.session.caller.principal
+        self.held_bytes = self._unsettled_count = self._charged_bytes = 0
+        self._is_released = False
+        self._pool.check(self._user, CHANNEL_BYTES)
+        self.recount()
+
+    def recount(self) -> None:
+        """Update the user's charge and `prefetch.is_restricted`. Callers do this once for many messages."""
+        if self._is_released:
+            return
+        pool = self._pool
+        size_bytes = CHANNEL_BYTES + SOURCE_BYTES * len(self._sources) + UNSETTLED_BYTES * self._unsettled_count
+        if change := size_bytes + self.held_bytes - self._charged_bytes:
+            self._charged_bytes += change
+            pool.add(self._user, change)
+        # A pool that others have filled keeps a small reserve for each user, which is less than the headroom.
+        is_restricted = pool.used_bytes > pool.bytes_max // 4 and not pool.fits(
+            self._user, min(pool.held_by(self._user), pool.bytes_max // HEADROOM_DIVISOR)
+        )
+        if is_restricted and not self.prefetch.is_restricted:
+            self._context.report(pool.limit)
+        self.prefetch.is_restricted = is_restricted
+
+    def check_room(self) -> None:
+        """Raises `LimitExceeded` if the user's share has no room for another consumer or fetched message."""
+        self.recount()
+        self._pool.check(self._user, SOURCE_BYTES)
+
+    def release(self) -> None:
+        """End the charge, because the channel is gone. Idempotent."""
+        self._pool.add(self._user, -self._charged_bytes)
+        self._charged_bytes, self._is_released = 0, True
 
     @property
     def source_count(self) -> int:
@@ -59,6 +106,7 @@ class Deliveries:
 
     def add(self, source: Source) -> None:
         self._sources[source] = None
+        self.recount()
 
     def sent(self, source: Source, sent: Sequence[Delivered], *, is_no_ack: bool) -> None:
         """Account for messages that have been tagged and written."""
@@ -68,12 +116,14 @@ class Deliveries:
             source.holder.settle(sent, "ack")
             return
         source.unsettled_count += len(sent)
+        self._unsettled_count += len(sent)
         if source.window is not None:
             self.prefetch.count(source.window, len(sent))
 
     def settle(self, taken: list[Tagged], outcome: Outcome) -> None:
         """Report the outcome of deliveries that were taken from `unsettled`."""
         self._context.listener.totals.settled[outcome] += len(taken)
+        self._unsettled_count -= len(taken)
         by_source: dict[Source, list[Delivered]] = {}
         for _, (source, delivered) in taken:
             by_source.setdefault(source, []).append(delivered)
@@ -111,6 +161,7 @@ class Deliveries:
         with suppress(LogClusterError):  # the relay keeps trying
             await source.holder.flush()
         self._sources.pop(source, None)
+        self.recount()
 
     async def flush(self) -> None:
         """Wait until all outcomes so far are stored.
@@ -124,7 +175,8 @@ class Deliveries:
     def close(self) -> None:
         """Requeue every unsettled message."""
         self.unsettled.take(0, is_multiple=True)
-        self._uncommitted = []
+        self._uncommitted, self._unsettled_count = [], 0
+        self.recount()
         for source in self._sources:
             if source.unsettled_count or not source.is_retired:
                 source.is_retired, source.unsettled_count = True, 0

@@ -77,8 +77,12 @@ _CODES: Final[tuple[tuple[tuple[type[errors.LogClusterError], ...], ReplyCode], 
     ((errors.QueueLocked,), ReplyCode.RESOURCE_LOCKED),
     ((errors.VirtualHostNotFound,), ReplyCode.NOT_ALLOWED),
     ((errors.ShuttingDown,), ReplyCode.CONNECTION_FORCED),
-    ((errors.RequestError, errors.QueueFull, errors.StorageQuotaExceeded), ReplyCode.PRECONDITION_FAILED),
+    (
+        (errors.RequestError, errors.QueueFull, errors.LimitExceeded, errors.StorageQuotaExceeded),
+        ReplyCode.PRECONDITION_FAILED,
+    ),
     ((errors.OverloadedError, errors.DiskFull), ReplyCode.RESOURCE_ERROR),
+    ((errors.UnavailableError, errors.RequestTimedOut), ReplyCode.CONNECTION_FORCED),  # kombu does not retry after 541
 )
 
 

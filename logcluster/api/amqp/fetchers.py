@@ -37,6 +37,7 @@ class Fetchers:
             queue = await context.session.readable_queue(name)
             if self._is_closed or context.is_ending:
                 return
+            self._deliveries.check_room()
             fetcher, source = self._fetcher(queue)
             delivered, ready_count = await fetcher.get()
         if self._is_closed or context.link.is_muted:  # closing the fetcher requeues the message

@@ -32,11 +32,10 @@ log = get_logger("amqp")
 
 @dataclass(slots=True)
 class Totals:
-    """The listener's counts. The first three are current values, and the others count since the start."""
+    """The listener's counts. The first two are current values, and the others count since the start."""
 
     channels: int = 0
     consumers: int = 0
-    transaction_bytes: int = 0
     published: int = 0
     confirmed: int = 0
     nacked: int = 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.api.amqp import methods
 from logcluster.api.amqp.confirms import Confirms
@@ -12,6 +12,7 @@ from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.errors import AmqpError, precondition_failed
 from logcluster.broker.cluster_clock import stamp_ms
+from logcluster.broker.relay.pacing import COPY_OVERHEAD_BYTES
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication, has_expiration
@@ -26,6 +27,16 @@ TRANSACTION_BYTES_MAX: Final = 64 * MIB
 MESSAGE_OVERHEAD_BYTES: Final = 512
 COPY_COST: Final = 10
 """Of publishing to one queue, in the unit of `LoopBudget`."""
+COPIES_AT_ONCE_MAX: Final = 256
+PUBLICATION_OVERHEAD_BYTES: Final = 512
+"""The memory of an uncommitted message beyond what counts towards `TRANSACTION_BYTES_MAX`."""
+
+
+class _Uncommitted(NamedTuple):
+    incoming: Incoming
+    publication: Publication
+    queues: Sequence[NamedQueue]
+    memory_bytes: int
 
 
 class Publisher:
@@ -49,11 +60,13 @@ class Publisher:
         self._number = number
         self._reply_address = reply_address
         self._fail = fail
+        self._user = context.session.caller.principal
+        self._pool = context.listener.pools["amqp_messages"]
         self._totals = context.listener.totals
         self._confirms: Confirms[Confirmation] = Confirms()
         self._sole_queues: dict[Confirmation, NamedQueue] = {}
         """For the unresolved writes that carry the only copy of a mandatory message."""
-        self._uncommitted: list[tuple[Incoming, Publication, Sequence[NamedQueue]]] = []
+        self._uncommitted: list[_Uncommitted] = []
         self._uncommitted_bytes = 0
         self._is_closed = False
 
@@ -92,24 +105,45 @@ class Publisher:
         session = context.session
         context.published_count += 1
         self._totals.published += 1
+        count = len(queues)
+        if wait_ms := session.published(incoming.size_bytes * (count or 1)):
+            context.gate.throttle(wait_ms)
+        size_bytes = count * (incoming.size_bytes + COPY_OVERHEAD_BYTES)
+        if count > COPIES_AT_ONCE_MAX or not session.pacing.has_room(self._user, size_bytes):
+            return self._append_paced(incoming, message, queues)
         writes, congested = [], None
         for queue in queues:
             writes.append(session.publish(queue, message))
             if session.is_congested(queue):
                 congested = queue
+        if count > 1:
+            context.listener.turns.spend(COPY_COST * count)
+        self._watch(incoming, queues, writes)
+        return None if congested is None else session.room(congested)
+
+    async def _append_paced(self, incoming: Incoming, message: Message, queues: Sequence[NamedQueue]) -> None:
+        """Publish each copy when there is memory for it. All queues get theirs, even if the channel closes."""
+        session, writes, congested = self._context.session, [], None
+        for queue in queues:
+            await self._context.listener.turns.begin(COPY_COST)
+            if not session.is_local(queue):
+                await session.pacing.wait(self._user, incoming.size_bytes + COPY_OVERHEAD_BYTES)
+            writes.append(session.publish(queue, message))
+            if session.is_congested(queue):
+                congested = queue
+        self._watch(incoming, queues, writes)
+        if congested is not None:
+            await session.room(congested)
+
+    def _watch(self, incoming: Incoming, queues: Sequence[NamedQueue], writes: Sequence[Confirmation]) -> None:
         for write in self._confirms.add(writes):
             write.add_done_callback(self._resolved)
         if not queues:
             if incoming.is_mandatory:
                 self._return(incoming)
-            context.link.before_flush(self._send_confirms)
-        elif len(queues) > 1:
-            context.listener.turns.spend(COPY_COST * len(queues))
-        elif incoming.is_mandatory and self.is_confirming:
+            self._context.link.before_flush(self._send_confirms)
+        elif incoming.is_mandatory and self.is_confirming and len(queues) == 1:
             self._sole_queues[writes[0]] = queues[0]
-        if wait_ms := session.published(incoming.size_bytes * (len(queues) or 1)):
-            context.gate.throttle(wait_ms)
-        return None if congested is None else session.room(congested)
 
     def _return(self, incoming: Incoming) -> None:
         self._totals.returned += 1
@@ -171,39 +205,40 @@ class Publisher:
         context = self._context
         size_bytes = incoming.size_bytes + MESSAGE_OVERHEAD_BYTES + 8 * len(queues)
         if context.transaction_bytes + size_bytes > TRANSACTION_BYTES_MAX:
+            context.report("amqp_transaction_size")
             raise precondition_failed(
                 f"the uncommitted messages of this connection exceed {TRANSACTION_BYTES_MAX} bytes; commit more often"
             )
-        if self._totals.transaction_bytes + size_bytes > context.listener.budget.size_bytes_max:
-            raise precondition_failed("the uncommitted messages on this broker exceed listeners.request_bytes_max")
-        self._count_uncommitted(size_bytes)
-        self._uncommitted.append((incoming, publication, queues))
-
-    def _count_uncommitted(self, change_bytes: int) -> None:
-        self._uncommitted_bytes += change_bytes
-        self._context.transaction_bytes += change_bytes
-        self._totals.transaction_bytes += change_bytes
+        # The properties are also kept in parts, and the keys of `CC` and `BCC` as strings.
+        memory_bytes = size_bytes + PUBLICATION_OVERHEAD_BYTES + 2 * len(incoming.properties)
+        memory_bytes += 64 * len(publication.routing_keys)
+        self._pool.check(self._user, memory_bytes)
+        self._pool.add(self._user, memory_bytes)
+        self._uncommitted_bytes += size_bytes
+        context.transaction_bytes += size_bytes
+        self._uncommitted.append(_Uncommitted(incoming, publication, queues, memory_bytes))
 
     async def commit(self) -> None:
         """Publish the transaction's messages and wait for them. The channel is closed if one fails."""
         context = self._context
-        for entry in self._uncommitted:  # closing the channel empties the list
+        self._uncommitted.reverse()
+        while self._uncommitted:  # closing the channel empties the list
             await context.listener.turns.begin(2 * COPY_COST)
             if not context.gate.is_open():
                 await context.gate.wait()
             await context.link.unclogged()
             if not context.session.can_route:
                 await context.session.ready()
-            if not self._is_closed and (room := self._commit_one(*entry)) is not None:
+            if not self._is_closed and (room := self._commit_one(self._uncommitted.pop())) is not None:
                 await room
         self.rollback()
         await self.stored()
 
-    def _commit_one(
-        self, incoming: Incoming, publication: Publication, queues: Sequence[NamedQueue]
-    ) -> Awaitable[None] | None:
+    def _commit_one(self, entry: _Uncommitted) -> Awaitable[None] | None:
         """A message arrives with its commit, so it must not have aged, or go to a queue that has been replaced."""
         session = self._context.session
+        incoming, publication, queues, memory_bytes = entry
+        self._pool.add(self._user, -memory_bytes)  # first, because an exclusive queue needs the same pool
         publication.restart_expiration(stamp_ms(self._context.listener.clock))
         if any(map(session.is_deleted, queues)):
             current = session.route(incoming.exchange, publication.routing_keys, publication.headers)
@@ -212,8 +247,10 @@ class Publisher:
 
     def rollback(self) -> None:
         """Drop the transaction's messages."""
+        self._pool.add(self._user, -sum(entry.memory_bytes for entry in self._uncommitted))
         self._uncommitted.clear()
-        self._count_uncommitted(-self._uncommitted_bytes)
+        self._context.transaction_bytes -= self._uncommitted_bytes
+        self._uncommitted_bytes = 0
 
     def close(self) -> None:
         """Publish and confirm nothing more. Messages that the relay has taken are still stored."""

@@ -9,7 +9,7 @@ from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.core.catalog import cloud_rules
 from logcluster.core.catalog.cloud_entries import ATTRIBUTE_NAMES, Alter, CloudEntry, Create
-from logcluster.core.catalog.state import size_of
+from logcluster.core.catalog.sizes import size_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import accepts_import
 from logcluster.model.errors import InvalidRequest

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import nullcontext
+from copy import copy
 from typing import Final
+from weakref import WeakValueDictionary
 
 import grpc
 
@@ -19,7 +23,8 @@ from logcluster.core.catalog.cloud_entries import Alter, CloudChange, CloudEntry
 from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue
 from logcluster.core.catalog.leases import LEASE_MS
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
-from logcluster.core.metadata.feature_levels import CATALOG_LEVEL
+from logcluster.core.catalog.rules import CATALOG_LIMIT
+from logcluster.core.metadata.feature_levels import CATALOG_CREATORS_LEVEL, CATALOG_LEVEL
 from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, RequestTimedOut
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, Exchange, NamedQueue, Owner
@@ -32,6 +37,8 @@ TIMEOUT_MS: Final = 30_000
 LEVEL_WAIT_MS: Final = 2_000
 PAUSE_MS: Final = 500
 RELEASED_OWNERS_MAX: Final = 10_000
+USER_CHANGES_MAX: Final = 500
+"""A user's further changes wait on this broker, so that they cannot fill the coordinator's queue."""
 _RETRY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=LEASE_MS + 2_000)
 
 Change = pb.ChangeCatalogRequest
@@ -54,7 +61,18 @@ class CatalogClient:
         self._released: dict[Owner, None] = {}
         """Recently closed connections. A declaration with an unknown outcome may take effect after the release."""
         self._to_release: dict[Owner, None] = {}
+        self._pools = environment.pools
+        self._user = ""
+        self._changing: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self.watch(self)
+
+    def for_user(self, user: str) -> CatalogClient:
+        client = copy(self)  # it shares all state, because no attribute is assigned after `__init__`
+        client._user = user
+        return client
+
+    def creator_of(self, queue: NamedQueue) -> str:
+        return self._replica.creator_of(key_of(queue))
 
     @property
     def view(self) -> CatalogView:
@@ -246,9 +264,23 @@ class CatalogClient:
         self, request: Change, owner: Owner | None = None, *, is_destructive: bool = False
     ) -> pb.ChangeCatalogResponse:
         is_late: Callable[[], bool] = self._pauses.watch() if is_destructive else bool
-        request.leader_epoch = self._replica.position.leader_epoch
         if (asker := entries.owner_to_proto(owner)) is not None:
             request.owner.CopyFrom(asker)
+        has_share = bool(self._user) and self._pools.has_shares()
+        if has_share and self._metadata.image.feature_level >= CATALOG_CREATORS_LEVEL:
+            request.user = self._user
+        deadline_ms = self._clock.monotonic_ms() + TIMEOUT_MS
+        slots = self._changing.setdefault(self._user, asyncio.Semaphore(USER_CHANGES_MAX)) if has_share else None
+        try:
+            async with slots or nullcontext():
+                return await self._send(request, is_late, max(1, deadline_ms - self._clock.monotonic_ms()))
+        except LogClusterError as error:
+            if error.facts.get("limit") == CATALOG_LIMIT:
+                self._pools.report(CATALOG_LIMIT, self._user)
+            raise
+
+    async def _send(self, request: Change, is_late: Callable[[], bool], timeout_ms: int) -> pb.ChangeCatalogResponse:
+        request.leader_epoch = self._replica.position.leader_epoch
 
         async def locate() -> CoordinatorAddress:
             return self._topic.coordinator_of(CATALOG_KEY)
@@ -263,7 +295,7 @@ class CatalogClient:
             remote=remote,
             policy=_RETRY,
             is_late=is_late,
-            timeout_ms=TIMEOUT_MS,
+            timeout_ms=timeout_ms,
         )
         position = position_from_proto(response.position)
         if not await self.follower.progressed.until(lambda: self._replica.position >= position, LEASE_MS):

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.pauses import PauseDetector
+from logcluster.broker.requests.pools import Pools
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
@@ -24,6 +25,7 @@ class CatalogEnvironment:
 
     broker_id: int
     metadata: MetadataLoader
+    pools: Pools
     clock: Clock
     turns: LoopBudget
     on_fault: FaultHandler

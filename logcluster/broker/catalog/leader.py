@@ -20,11 +20,11 @@ from logcluster.core.catalog.state import CatalogState
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.named_queues import check_leader_epoch
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
-from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator
+from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator, Overloaded
 from logcluster.model.routing.entries import NamedQueue, Owner
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
-from logcluster.wire.catalog_records import decode_entry, position_to_proto
+from logcluster.wire.catalog_records import decode_creator, decode_entry, position_to_proto
 from logcluster.wire.gen.logcluster.internal.v1 import catalog_pb2 as pb
 
 Outcome = TypeVar("Outcome")
@@ -37,7 +37,7 @@ async def load_rules(environment: CatalogEnvironment, stored: StoredCatalog, seq
     for key, value in stored.values.items():
         await environment.turns.begin(ENTRY_COST + len(value) // 16)
         if (entry := decode_entry(value)) is not None:
-            rules.state.put(key, entry)
+            rules.state.put(key, entry, decode_creator(value))
     for entry in rules.state.entries.values():
         await environment.turns.begin(ENTRY_COST // 3)
         rules.find_orphans((entry,))
@@ -50,6 +50,8 @@ class CatalogLeader:
     def __init__(self, environment: CatalogEnvironment, committer: Committer, rules: CatalogRules, feed: Feed) -> None:
         self.feed = feed
         self._metadata = environment.metadata
+        self._pools = environment.pools
+        self._account = rules.state.open_account(environment.pools["definitions"])
         self._committer = committer
         self._writer = Writer(environment, committer, rules, feed)
         self._topics = QueueTopics(environment, self._writer)
@@ -72,6 +74,7 @@ class CatalogLeader:
     def stop(self) -> None:
         """Cancel all work at once, so that nothing that was decided here is written under a later leadership."""
         self.feed.close()
+        self._account.close()
         for task in self._tasks:
             task.cancel()
 
@@ -85,16 +88,20 @@ class CatalogLeader:
         """Make a change, and return when it is settled. Cancellation: it may be made."""
         if request.leader_epoch > self.feed.position.leader_epoch:
             raise NotCoordinator("the catalog has a newer coordinator")
-        self._writer.check_room()
+        try:
+            self._writer.check_room()
+        except Overloaded:
+            self._pools.report("catalog_pending_changes", request.user)
+            raise
         owner = entries.owner_from_proto(request.owner) if request.HasField("owner") else None
         queue: NamedQueue | None = None
         cloud_queue: CloudEntry | None = None
         match request.WhichOneof("change"):
             case "declare_queue":
                 wanted = with_author(entries.queue_from_proto(request.declare_queue), request.author)
-                queue = await self._declare_queue(wanted, partial(CatalogRules.declare_queue, queue=wanted))
+                queue = await self._declare_queue(wanted, lambda rules: rules.declare_queue(wanted, request.user))
             case "cloud_queue":
-                cloud_queue = await self._change_cloud_queue(request.cloud_queue)
+                cloud_queue = await self._change_cloud_queue(request.cloud_queue, request.user)
             case "delete_queue":
                 epoch = request.queue_leader_epoch if request.HasField("queue_leader_epoch") else None
                 await self._delete_queue(entries.queue_from_proto(request.delete_queue), owner, epoch)
@@ -117,17 +124,17 @@ class CatalogLeader:
             cloud_queue=None if cloud_queue is None else cloud_queues.entry_to_proto(cloud_queue),
         )
 
-    async def _change_cloud_queue(self, request: pb.CloudQueueChange) -> CloudEntry | None:
+    async def _change_cloud_queue(self, request: pb.CloudQueueChange, user: str) -> CloudEntry | None:
         name, change, state = request.name, cloud_queues.change_from_proto(request), self._writer.state
         entry: CloudEntry | None = None
         if isinstance(change, Create):
-            entry = await self._declare_queue(change.entry, partial(CatalogRules.create_cloud_queue, request=change))
+            entry = await self._declare_queue(change.entry, lambda rules: rules.create_cloud_queue(change, user))
         elif isinstance(change, Delete):
             await self._delete_queue(CloudEntry(name=name, id=request.id, attributes=CloudAttributes()), None)
         else:
             if (current := state.cloud_queue(name)) is not None:
                 self._reaper.check_topic(current)
-            entry = await self._writer.submit(lambda rules: rules.change_cloud_queue(name, request.id, change))
+            entry = await self._writer.submit(lambda rules: rules.change_cloud_queue(name, request.id, change, user))
         if isinstance(change, Create | Delete):
             await self._topics.configured(state.source_topics(name))
         if isinstance(change, Create | Alter):
@@ -199,17 +206,17 @@ class CatalogLeader:
 def _simple_decision(request: pb.ChangeCatalogRequest, owner: Owner | None) -> Callable[[CatalogRules], None]:
     match request.WhichOneof("change"):
         case "create_virtual_host":
-            return lambda rules: rules.create_virtual_host(request.create_virtual_host)
+            return lambda rules: rules.create_virtual_host(request.create_virtual_host, request.user)
         case "declare_exchange":
             return lambda rules: rules.declare_exchange(
-                with_author(entries.exchange_from_proto(request.declare_exchange), request.author)
+                with_author(entries.exchange_from_proto(request.declare_exchange), request.author), request.user
             )
         case "delete_exchange":
             named = request.delete_exchange
             return lambda rules: rules.delete_exchange(named.virtual_host, named.name, if_unused=named.if_unused)
         case "bind":
             return lambda rules: rules.bind(
-                with_author(entries.binding_from_proto(request.bind), request.author), owner
+                with_author(entries.binding_from_proto(request.bind), request.author), owner, request.user
             )
         case "unbind":
             return lambda rules: rules.unbind(entries.binding_from_proto(request.unbind), owner)

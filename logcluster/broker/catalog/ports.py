@@ -92,6 +92,12 @@ class Catalog(Protocol):
     def is_recovering(self) -> bool:
         """Whether that has just happened, so that it may be reading requests that their clients have given up."""
 
+    def for_user(self, user: str) -> Catalog:
+        """Return the catalog as one user changes it. Beyond the user's share, additions raise `LimitExceeded`."""
+
+    def creator_of(self, queue: NamedQueue) -> str:
+        """Return the user who is charged for a queue, or an empty string."""
+
     def watch(self, watcher: QueueWatcher) -> None: ...
 
     def watch_cloud_queues(self, notify: Callable[[CloudEntry], None]) -> None:

@@ -11,7 +11,7 @@ from logcluster.core.catalog.records import NO_POSITION, Position, Record
 from logcluster.core.catalog.view import RoutingView
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.wire.catalog_records import decode_entry
+from logcluster.wire.catalog_records import decode_creator, decode_entry
 
 
 class CatalogReplica:
@@ -30,6 +30,9 @@ class CatalogReplica:
     def is_settled(self, key: bytes) -> bool:
         """Whether every broker is known to have the last change of this key."""
         return self._unsettled.get(key, NO_POSITION) <= self._settled
+
+    def creator_of(self, key: bytes) -> str:
+        return decode_creator(self._values.get(key, b""))
 
     def settle(self, position: Position) -> None:
         if position > self._settled:

@@ -83,7 +83,10 @@ class Writer:
         if not batch:
             await self._clock.sleep_ms(0)
             return
-        records = tuple(Record(key, None if entry is None else encode_entry(entry)) for key, entry in batch)
+        records = tuple(
+            Record(key, None if entry is None else encode_entry(entry, self.state.creators.get(key, "")))
+            for key, entry in batch
+        )
         await self._committer.commit(records)
         has_new_topics = any(isinstance(entry, NamedQueue) and entry.topic_id for _, entry in batch)
         self._feed.publish(records, has_new_topics=has_new_topics)

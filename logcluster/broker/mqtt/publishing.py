@@ -21,6 +21,7 @@ from logcluster.core.metadata.feature_levels import MQTT_FENCING_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.relay.outbox import EPOCH_MAX, Identity
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LogClusterError
 from logcluster.model.probes import probe
 from logcluster.model.routing.messages import Message
@@ -29,7 +30,7 @@ from logcluster.runtime.scope import TaskScope
 LAST_EPOCH: Final = EPOCH_MAX - 1
 """The marker that fences an epoch has the next one."""
 
-_Item: TypeAlias = tuple[SessionAttachment, LogPartition, Message]
+_Item: TypeAlias = tuple[SessionAttachment, LogPartition, Message, str]
 
 
 class _Group:
@@ -45,8 +46,9 @@ class _Group:
 class FencedPublisher:
     """Implements `Epochs`. It must be subscribed to the metadata."""
 
-    def __init__(self, environment: MqttEnvironment, carrier: Carrier, scope: TaskScope) -> None:
+    def __init__(self, environment: MqttEnvironment, carrier: Carrier, pool: Pool, scope: TaskScope) -> None:
         self._environment, self._carrier, self._scope = environment, carrier, scope
+        self._pool = pool
         self._identity: Identity | None = None
         self._required: Identity | None = None
         """What a connection's shard must have stored: `_identity`, or None below `MQTT_FENCING_LEVEL`."""
@@ -85,20 +87,21 @@ class FencedPublisher:
                 self._publisher = Publisher(
                     self._carrier,
                     metadata=environment.metadata,
+                    pool=self._pool,
                     epochs=self,
                     clock=environment.clock,
                     scope=self._scope,
                 )
         return self._required
 
-    def publish(self, sender: SessionAttachment, target: LogPartition, message: Message) -> Outcome:
+    def publish(self, sender: SessionAttachment, target: LogPartition, message: Message, user: str) -> Outcome:
         """Append a message. A successful outcome does not apply to a connection that `is_cut_off`."""
         if self._publisher is None or sender.producer is not self._required or sender in self._backlogs:
             group = self._backlog_of(sender)
         else:
-            confirmation = self._publisher.publish(target, message)
+            confirmation = self._publisher.publish(target, message, user)
             group = self._unconfirmed.get(confirmation) or self._watch(confirmation)
-        group.items.append((sender, target, message))
+        group.items.append((sender, target, message, user))
         return group.outcome
 
     def _watch(self, confirmation: Confirmation) -> _Group:
@@ -110,7 +113,7 @@ class FencedPublisher:
         if (group := self._unconfirmed.pop(confirmation, None)) is None:
             return
         if (error := confirmation.result()) is not None and not error.definite:
-            for sender, _, _ in group.items:
+            for sender, *_ in group.items:
                 sender.is_in_doubt = True
         group.outcome.set_result(error)
 

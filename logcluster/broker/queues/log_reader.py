@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import filterfalse, pairwise
 from typing import Final, TypeVar
@@ -52,6 +52,7 @@ COMPACTED_AT_ONCE_COUNT_MAX: Final = 1_000
 CUT_AT_ONCE_SIZE_BYTES_MAX: Final = 128 * KIB
 COMPRESSED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 SCANNED_AT_ONCE_COUNT_MAX: Final = 1_000
+LARGE_RECORD_SIZE_BYTES: Final = 256 * KIB
 GAP_LENGTH_MAX: Final = 64
 """Wanted records that are at most this many offsets apart share one read."""
 
@@ -249,7 +250,11 @@ class LogReader:
         try:
             while (wants_more := self._wants_more()) or self._wants_scan():
                 try:
-                    await (self._read_once() if wants_more else self._scan_once())
+                    assert self.core is not None
+                    if not self._may_be_large(self.core.read_offset):
+                        await (self._read_once() if wants_more else self._scan_once())
+                    else:
+                        await self._read_large()
                     self._report_progress()
                     self.failure = None
                 except LogClusterError as error:
@@ -266,6 +271,21 @@ class LogReader:
             self._report_progress()
         if not self._is_over:
             self._on_records()
+
+    def _may_be_large(self, offset: int) -> bool:
+        """Whether a read needs one of `large_reads`. A slow object store must not occupy them."""
+        return (
+            self._record_size_bytes >= LARGE_RECORD_SIZE_BYTES
+            and self._replica.log.size_bytes >= LARGE_RECORD_SIZE_BYTES
+            and remote_source(self._replica, offset) is None
+        )
+
+    async def _read_large(self) -> None:
+        async with self._environment.memory.large_reads:
+            if self._wants_more():
+                await self._read_once()
+            elif self._wants_scan():
+                await self._scan_once()
 
     def _is_behind_log(self, core: QueuePartitionState) -> bool:
         return core.log_start_offset < self.log_start_offset or self.window.generation != log_generation(self._replica)
@@ -534,6 +554,10 @@ class LogReader:
 
     async def _read_again(self, offsets: list[int], portions: list[Portion], gone: list[int]) -> list[int]:
         """Find the first of these records, and those near it; returns the offsets that are left."""
+        async with self._environment.memory.large_reads if self._may_be_large(offsets[0]) else nullcontext():
+            return await self._find(offsets, portions, gone)
+
+    async def _find(self, offsets: list[int], portions: list[Portion], gone: list[int]) -> list[int]:
         deleted_count = bisect_left(offsets, self._replica.start_offset)
         if deleted_count:
             gone += offsets[:deleted_count]

@@ -6,6 +6,7 @@ displaced, are read from the log again. A stuck record may wait for days, and us
 
 from __future__ import annotations
 
+import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -17,17 +18,25 @@ from logcluster.record.queue_records import CutBatch, join_compressed, join_reco
 
 WINDOW_SIZE_BYTES_MAX: Final = 16 * MIB
 """Of one queue in one partition."""
-WINDOWS_SIZE_BYTES_MAX: Final = 256 * MIB
+WINDOWS_SIZE_BYTES_MAX: Final = 128 * MIB
 """Of all queues of a broker."""
+LARGE_READS_MAX: Final = 4
 
 
 class WindowMemory:
-    """The memory that all windows of a broker use together."""
+    """The memory that all windows of a broker use together.
 
-    __slots__ = ("size_bytes",)
+    Attributes:
+        windows: those that have batches. The one that has gone longest without a new batch is first.
+        large_reads: bounds the large batches that are being read, and so are in no window yet.
+    """
+
+    __slots__ = ("large_reads", "size_bytes", "windows")
 
     def __init__(self) -> None:
         self.size_bytes = 0
+        self.windows: dict[RecordWindow, None] = {}
+        self.large_reads = asyncio.Semaphore(LARGE_READS_MAX)
 
 
 class HeldBatch:
@@ -96,6 +105,11 @@ class RecordWindow:
         self._push_out(batch)
 
     def _push_out(self, newest: HeldBatch) -> None:
+        windows = self._memory.windows
+        windows.pop(self, None)
+        while windows and self._memory.size_bytes > WINDOWS_SIZE_BYTES_MAX:
+            next(iter(windows))._remove(-1)  # its last batch is the one that it needs last
+        windows[self] = None
         while len(self._batches) > 1 and (
             self.size_bytes > WINDOW_SIZE_BYTES_MAX or self._memory.size_bytes > WINDOWS_SIZE_BYTES_MAX
         ):
@@ -156,12 +170,15 @@ class RecordWindow:
         """Forget everything."""
         self._memory.size_bytes -= self.size_bytes
         self.size_bytes = self._records_size_bytes = self._record_count = 0
+        self._memory.windows.pop(self, None)
         self._bases.clear()
         self._batches.clear()
 
     def _remove(self, index: int) -> None:
         del self._bases[index]
         self._count(self._batches.pop(index), -1)
+        if not self._batches:
+            del self._memory.windows[self]
 
     def _count(self, batch: HeldBatch, sign: int) -> None:
         self.size_bytes += sign * batch.size_bytes

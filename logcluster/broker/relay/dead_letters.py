@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
@@ -13,7 +13,7 @@ from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.queues.environment import Letters, Receipts
 from logcluster.broker.relay.ports import Confirmation
-from logcluster.core.relay.light_queue import BROKER_BYTES_MAX, memory_of
+from logcluster.core.relay.message_memory import MessageMemory, memory_of
 from logcluster.model.authors import principal_of
 from logcluster.model.errors import (
     BrokerNotAvailable,
@@ -43,7 +43,6 @@ _DENIALS: Final = (TopicAuthorizationFailed, BrokerNotAvailable)
 LETTER_COST: Final = 100
 COPY_COST: Final = 10
 """Both are in the unit of `LoopBudget`. `_cost` adds the work that depends on a letter's size."""
-BACKLOG_BYTES_MAX: Final = BROKER_BYTES_MAX
 LOG_INTERVAL_MS: Final = 60_000
 
 
@@ -76,6 +75,10 @@ class _KeptLetter(Message):
 class DeadLetterRouter:
     """Implements `Router`, and routes the letters of queues that cannot keep them.
 
+    Args:
+        publish: waits until the user has room, and publishes a copy.
+        user_of: returns who is charged for a queue's letters.
+
     Attributes:
         dropped_counts: the letters or copies that were discarded, by cause.
     """
@@ -84,7 +87,9 @@ class DeadLetterRouter:
         self,
         catalog: Catalog,
         *,
-        publish: Callable[[NamedQueue, Message], Confirmation],
+        publish: Callable[[NamedQueue, Message, str], Awaitable[Confirmation]],
+        user_of: Callable[[NamedQueue], str],
+        memory: MessageMemory,
         make_letter: MakeLetter,
         check_rights: Callable[[NamedQueue], None],
         clock: Clock,
@@ -98,9 +103,10 @@ class DeadLetterRouter:
         self._clock = clock
         self._turns = turns
         self._scope = scope
-        self._backlog: deque[tuple[NamedQueue, Message, DeadLetterReason]] = deque()
-        self._backlog_bytes = 0
-        self._is_draining = False
+        self._user_of = user_of
+        self._memory = memory
+        self._backlogs: dict[str, deque[tuple[NamedQueue, Message, DeadLetterReason]]] = {}
+        """By user. Each has its own task, so that one user's slow target does not delay the others."""
         self._log_limit = KeyedLogRateLimit(clock, LOG_INTERVAL_MS, per_interval_max=20)
         self.dropped_counts: Counter[str] = Counter()
 
@@ -127,13 +133,14 @@ class DeadLetterRouter:
         """See `Router.forward`."""
         queue = await self._source(topic_id)
         found = self._catalog.view.queue(queue.virtual_host, target)
-        return None if found is None else await self._forward(found, messages)
+        return None if found is None else await self._forward(found, messages, self._user_of(queue))
 
-    async def _forward(self, target: NamedQueue, messages: Sequence[Message]) -> Receipts:
+    async def _forward(self, target: NamedQueue, messages: Sequence[Message], user: str) -> Receipts:
         confirmations = []
         for message in messages:
             await self._turns.begin(COPY_COST)
-            confirmations.append(self._publish(target, _KeptLetter(*message) if _passes_on(target) else message))
+            copy = _KeptLetter(*message) if _passes_on(target) else message
+            confirmations.append(await self._publish(target, copy, user))
         return partial(self._receipts, target, messages if _passes_on(target) else (), confirmations)
 
     async def _receipts(
@@ -154,7 +161,7 @@ class DeadLetterRouter:
                 except _DENIALS:
                     errors[index] = error
                     continue
-                passed += [(index, await self._forward(one, [letter])) for one in next_targets]
+                passed += [(index, await self._forward(one, [letter], self._user_of(target))) for one in next_targets]
         for index, receipts in passed:
             errors[index] = (await receipts())[0] or errors[index]
         return errors
@@ -177,26 +184,29 @@ class DeadLetterRouter:
         """Route letters in the background, in order. A copy that its target refuses is lost."""
         if queue.options.dead_letter_exchange is None or self._scope.is_closed:
             return
+        user = self._user_of(queue)
+        if user not in self._backlogs:
+            self._backlogs[user] = deque()
+            self._scope.spawn(self._drain(user), name="dead-letters")
         for message, reason in letters:
             size_bytes = memory_of(message)
-            if self._backlog_bytes + size_bytes > BACKLOG_BYTES_MAX:
+            # Only a refused publication needs more memory. Other letters have just left a light queue.
+            if reason == "maxlen" and _passes_on(queue) and not self._memory.pool.fits(user, size_bytes):
                 self._drop(queue, "overloaded")
             else:
-                self._backlog_bytes += size_bytes
-                self._backlog.append((queue, message, reason))
-        if not self._is_draining:
-            self._is_draining = True
-            self._scope.spawn(self._drain(), name="dead-letters")
+                self._memory.add(user, message, size_bytes)
+                self._backlogs[user].append((queue, message, reason))
 
-    async def _drain(self) -> None:
-        while self._backlog:
+    async def _drain(self, user: str) -> None:
+        backlog = self._backlogs[user]
+        while backlog:
             if not self._catalog.is_current:
                 # A stale view may lack the letter's targets.
                 with suppress(CoordinatorNotAvailable):
                     await self._catalog.ready()
                 continue
-            queue, message, reason = self._backlog.popleft()
-            self._backlog_bytes -= memory_of(message)
+            queue, message, reason = backlog.popleft()
+            self._memory.remove(user, message, memory_of(message))
             await self._turns.begin(_cost(message))
             try:
                 self._check_rights(queue)
@@ -206,8 +216,9 @@ class DeadLetterRouter:
                 continue
             for target in targets:
                 await self._turns.begin(COPY_COST)
-                self._publish(target, letter).add_done_callback(partial(self._count_loss, queue, target))
-        self._is_draining = False
+                confirmation = await self._publish(target, letter, user)
+                confirmation.add_done_callback(partial(self._count_loss, queue, target))
+        del self._backlogs[user]
 
     def _count_loss(self, queue: NamedQueue, target: NamedQueue, confirmation: Confirmation) -> None:
         if (error := _obstacle(target, confirmation)) is not None:

@@ -9,9 +9,10 @@ from typing import Final, TypeAlias
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.consuming.lifetimes import LATE_MS
 from logcluster.broker.relay.ports import ConsumerOptions, Outcome, Receiver
-from logcluster.core.relay.light_queue import LightQueue, Memory
+from logcluster.core.relay.light_queue import LENGTH_LIMIT, LightQueue
+from logcluster.core.relay.message_memory import MessageMemory
 from logcluster.core.replication.producer_state import ProducerStates
-from logcluster.model.errors import LogClusterError, QueueNotFound
+from logcluster.model.errors import LogClusterError, QueueFull, QueueNotFound
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, BROKERS_MAX
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.model.routing.messages import DeadLetterReason, Delivered, Message
@@ -21,6 +22,7 @@ from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
 from logcluster.runtime.scope import TaskScope
 
 DELETE_BACKOFF_MS: Final = 1_000
+RECLAIM_INTERVAL_MS: Final = 1_000
 TIMER_MS_MAX: Final = 60_000
 """Expiry follows the wall clock, which may be set while a timer runs."""
 
@@ -45,9 +47,9 @@ def not_found(virtual_host: str, name: str) -> QueueNotFound:
 class _Hosted:
     __slots__ = ("deletion", "expiry_timer", "expiry_timer_ms", "producers", "queue", "state", "unused_timer")
 
-    def __init__(self, queue: NamedQueue, memory: Memory) -> None:
+    def __init__(self, queue: NamedQueue, memory: MessageMemory, user: str) -> None:
         self.queue = queue
-        self.state: LightQueue[LightHolder] = LightQueue(queue.options, memory)
+        self.state: LightQueue[LightHolder] = LightQueue(queue.options, memory, user)
         self.producers: ProducerStates | None = None
         self.expiry_timer: asyncio.TimerHandle | None = None
         self.expiry_timer_ms = 0
@@ -62,6 +64,7 @@ class LightQueues:
     Args:
         delete: removes a queue from the catalog, which then calls `remove`.
         dead_letter: takes the messages that a queue has ended.
+        report: takes the limit and the user of each refusal.
     """
 
     def __init__(
@@ -69,6 +72,8 @@ class LightQueues:
         *,
         delete: Callable[[NamedQueue], Awaitable[None]],
         dead_letter: Callable[[NamedQueue, Letters], None],
+        memory: MessageMemory,
+        report: Callable[[str, str], None],
         clock: Clock,
         scope: TaskScope,
     ) -> None:
@@ -78,15 +83,17 @@ class LightQueues:
         self._queues: dict[LightKey, _Hosted] = {}
         self._due: dict[_Hosted, None] = {}
         self.clock = clock
-        self.memory = Memory()
+        self._report = report
+        self._reclaim_at_ms = 0
+        self.memory = memory
 
     def __len__(self) -> int:
         return len(self._queues)
 
-    def add(self, queue: NamedQueue) -> None:
-        """Create a queue, unless it exists."""
+    def add(self, queue: NamedQueue, user: str) -> None:
+        """Create a queue whose messages are charged to a user, unless it exists."""
         if light_key(queue) not in self._queues and not self._scope.is_closed:
-            hosted = self._queues[light_key(queue)] = _Hosted(queue, self.memory)
+            hosted = self._queues[light_key(queue)] = _Hosted(queue, self.memory, user)
             self.note_use(hosted)
 
     def remove(self, queue: NamedQueue) -> None:
@@ -142,7 +149,24 @@ class LightQueues:
         self.touch(hosted)
         now_ms = self.clock.now_ms()
         has_ttl = hosted.queue.options.message_ttl_ms is not None
-        hosted.state.publish(messages, now_ms, stamp_ms(self.clock) if has_ttl else now_ms)
+        try:
+            hosted.state.publish(messages, now_ms, stamp_ms(self.clock) if has_ttl else now_ms)
+        except QueueFull as error:
+            limit = str(error.facts["limit"])
+            if limit == LENGTH_LIMIT or not self._reclaim(now_ms):
+                self._report(limit, hosted.state.user)
+                raise
+            self._append(hosted, messages)
+
+    def _reclaim(self, now_ms: int) -> bool:
+        """End the expired messages of all queues, unless that was just done. Return whether there were any."""
+        if self.clock.monotonic_ms() < self._reclaim_at_ms:
+            return False
+        shortened = [hosted for hosted in self._queues.values() if hosted.state.expire_all(now_ms)]
+        self._reclaim_at_ms = self.clock.monotonic_ms() + RECLAIM_INTERVAL_MS
+        for hosted in shortened:
+            self.touch(hosted)
+        return bool(shortened)
 
     def consume(self, queue: NamedQueue, receiver: Receiver, options: ConsumerOptions) -> LightHolder:
         """See `Consuming.consume`."""
@@ -154,7 +178,7 @@ class LightQueues:
 
     def fetcher(self, queue: NamedQueue) -> LightHolder:
         """See `Consuming.fetcher`. If the queue does not exist, the fetcher's `get` says so."""
-        return LightHolder(self, self._queues.get(light_key(queue)) or _Hosted(queue, self.memory), None)
+        return LightHolder(self, self._queues.get(light_key(queue)) or _Hosted(queue, self.memory, ""), None)
 
     def count(self, key: LightKey, *, is_use: bool = False) -> QueueCounts:
         """See `Consuming.count`."""

@@ -6,9 +6,10 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple, Protocol, TypeAlias
 
+from logcluster.broker.relay.pacing import Pacing
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
-from logcluster.model.routing.entries import NamedQueue, QueueCounts
+from logcluster.model.routing.entries import NamedQueue, Owner, QueueCounts
 from logcluster.model.routing.messages import Delivered, Message
 
 BODY_SIZE_BYTES_MAX: Final = BATCH_SIZE_BYTES_MAX - 192 * KIB
@@ -121,11 +122,14 @@ class Consuming(Protocol):
 class Publishing(Protocol):
     """The writing side of queues."""
 
-    def publish(self, queue: NamedQueue, message: Message) -> Confirmation:
+    pacing: Pacing
+
+    def publish(self, queue: NamedQueue, message: Message, user: str = "") -> Confirmation:
         """Append a message once, after all that this broker has published to the queue before.
 
         The confirmation is `QueueFull` if a length limit refuses the message. A message for a queue that has been
         deleted is confirmed, as if it had arrived just before the deletion. The confirmation may already be resolved.
+        Until then the message is charged to `user`. Beyond that user's share, the confirmation is `Overloaded`.
         """
 
     @property
@@ -145,7 +149,10 @@ class Publishing(Protocol):
 class Relay(Consuming, Publishing, Protocol):
     """All queues of the cluster, light and durable, as seen from one broker."""
 
-    def open_reply_queue(self, virtual_host: str) -> NamedQueue:
+    users: dict[Owner, str]
+    """The user of each connection to this broker, who is charged for its exclusive queues."""
+
+    def open_reply_queue(self, virtual_host: str, user: str = "") -> NamedQueue:
         """Create a light queue that is not in the catalog. Its name tells every broker where it is."""
 
     def close_reply_queue(self, queue: NamedQueue) -> None:

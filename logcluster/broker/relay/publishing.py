@@ -25,8 +25,10 @@ from logcluster.broker.relay.carriers import (
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.core.relay.message_memory import memory_of
 from logcluster.core.relay.outbox import BATCH_BYTES_MAX, Attempt, Batch, Identities, Identity, Outbox
-from logcluster.model.errors import Disconnected, LogClusterError, Overloaded, QueueFull, ShuttingDown
+from logcluster.core.rights.pools import Pool
+from logcluster.model.errors import Disconnected, LimitExceeded, LogClusterError, Overloaded, QueueFull, ShuttingDown
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import Message
@@ -36,12 +38,11 @@ from logcluster.runtime.scope import TaskScope
 
 CONGESTED_QUEUE_BYTES: Final = 16 * MIB
 CONGESTED_QUEUE_BATCHES: Final = 1_024
-CONGESTED_BROKER_BYTES: Final = 128 * MIB
+CONGESTED_SHARE: Final = 3 / 8
 QUEUE_SHARE_BYTES: Final = 64 * KIB
 """A queue with fewer pending bytes is never congested, whatever waits for other queues."""
-REFUSING_BROKER_BYTES: Final = 256 * MIB
-"""Above this, messages for congested queues are refused."""
-PENDING_BYTES_MAX: Final = 384 * MIB
+PREPAID_BYTES: Final = 2 * KIB
+"""Consecutive messages of one user in a batch are charged in steps of this size."""
 REQUEST_BYTES_MAX: Final = 1 * MIB
 REQUEST_MESSAGES_MAX: Final = 4_096
 TURN_BYTES_MAX: Final = 16 * MIB
@@ -77,7 +78,8 @@ class Epochs(Protocol):
 class _Line:
     """The outbox of one queue, and what waits for it."""
 
-    __slots__ = ("address", "destination", "identities", "idle_sweeps", "outbox", "queue", "room", "timer")
+    __slots__ = ("address", "destination", "identities", "idle_sweeps", "outbox", "prepaid_bytes", "queue", "room",
+                 "timer", "user")  # fmt: skip
 
     def __init__(self, queue: Target, identities: Identities) -> None:
         self.queue, self.identities = queue, identities
@@ -93,7 +95,9 @@ class _Line:
         self.destination: Destination | None = None
         self.timer: asyncio.TimerHandle | None = None
         self.room: asyncio.Event | None = None
-        self.idle_sweeps = 0
+        self.idle_sweeps = self.prepaid_bytes = 0
+        self.user = ""
+        """Who published last."""
 
 
 class _Request:
@@ -113,6 +117,7 @@ class Publisher:
     """Implements `Publishing` for all queues that are not in this broker's memory.
 
     Args:
+        pool: bounds the unconfirmed messages.
         take_producer_id: returns an unused producer ID.
         epochs: used instead of that.
         is_gone: whether a queue that cannot be reached has been deleted.
@@ -127,6 +132,7 @@ class Publisher:
         carrier: Carrier,
         *,
         metadata: MetadataLoader,
+        pool: Pool,
         take_producer_id: Callable[[], Awaitable[int]] | None = None,
         epochs: Epochs | None = None,
         is_gone: Callable[[NamedQueue], bool] = lambda _: False,
@@ -135,6 +141,7 @@ class Publisher:
         scope: TaskScope,
     ) -> None:
         self._carrier = carrier
+        self._pool = pool
         self._metadata = metadata
         self._take_producer_id = take_producer_id
         self._epochs = epochs
@@ -160,14 +167,16 @@ class Publisher:
         """The number of queues that have state here."""
         return len(self._lines)
 
-    def publish(self, queue: Target, message: Message) -> Confirmation:
+    def publish(self, queue: Target, message: Message, user: str = "") -> Confirmation:
         """See `Publishing.publish`."""
         if self._is_closed:
             return resolved(ShuttingDown())
-        if self.pending_bytes >= REFUSING_BROKER_BYTES and (
-            self.pending_bytes >= PENDING_BYTES_MAX or self.is_congested(queue)
-        ):
-            return resolved(Overloaded(f"{self.pending_bytes // MIB} MiB of messages already wait to be stored"))
+        pool = self._pool
+        if pool.used_bytes + len(message.value) > pool.bytes_max // 4:  # below that, every user has room
+            try:
+                pool.check(user, memory_of(message))
+            except LimitExceeded as error:
+                return resolved(Overloaded(f"too many messages wait to be stored: {error.message}"))
         line = self._lines.get(queue_key(queue)) or self._open_line(queue)
         outbox = line.outbox
         before_bytes = outbox.size_bytes
@@ -178,24 +187,54 @@ class Publisher:
             if confirmation is None:
                 confirmation = asyncio.get_running_loop().create_future()
                 outbox.begin(message, confirmation, wall_ms=self._stamp_ms, now_ms=now_ms)
-                line.idle_sweeps = 0
+                line.idle_sweeps = line.prepaid_bytes = 0
                 self._wake(line)
         except LogClusterError as error:
             return resolved(error)
-        self.pending_bytes += outbox.size_bytes - before_bytes
+        size_bytes = outbox.size_bytes - before_bytes
+        self.pending_bytes += size_bytes
+        line.prepaid_bytes -= size_bytes
+        if line.prepaid_bytes < 0 or user != line.user:
+            self._charge(line, user, size_bytes)
         return confirmation
+
+    def _charge(self, line: _Line, user: str, size_bytes: int) -> None:
+        """Charge for the last message, after `prepaid_bytes` has been reduced by its size."""
+        charges = line.outbox.batches[-1].charges
+        if unused_bytes := line.prepaid_bytes + size_bytes:
+            if user == line.user:
+                size_bytes -= unused_bytes
+            else:
+                charges[line.user] -= unused_bytes
+                self._pool.add(line.user, -unused_bytes)
+        line.prepaid_bytes = PREPAID_BYTES if charges and user == line.user else 0
+        line.user = user
+        size_bytes += line.prepaid_bytes
+        charges[user] = charges.get(user, 0) + size_bytes
+        self._pool.add(user, size_bytes)
+
+    def _release(self, batches: list[Batch[Confirmation]]) -> list[Batch[Confirmation]]:
+        for batch in batches:
+            self.pending_bytes -= batch.size_bytes
+            for user, size_bytes in batch.charges.items():
+                self._pool.add(user, -size_bytes)
+        return batches
 
     def is_congested(self, queue: Target) -> bool:
         """See `Publishing.is_congested`."""
         line = None if self.pending_bytes < QUEUE_SHARE_BYTES else self._lines.get(queue_key(queue))
         if line is None:
             return False
-        outbox = line.outbox
+        outbox, pool = line.outbox, self._pool
         return outbox.size_bytes >= QUEUE_SHARE_BYTES and (
             outbox.size_bytes >= CONGESTED_QUEUE_BYTES
             or len(outbox.batches) >= CONGESTED_QUEUE_BATCHES
-            or self.pending_bytes >= CONGESTED_BROKER_BYTES
+            or (pool.used_bytes > pool.bytes_max // 8 and self._is_short(line.user))
         )
+
+    def _is_short(self, user: str) -> bool:
+        pool = self._pool
+        return pool.held_by(user) >= pool.share_bytes * CONGESTED_SHARE or pool.used_bytes >= pool.bytes_max * 3 // 4
 
     async def room(self, queue: NamedQueue) -> None:
         """See `Publishing.room`."""
@@ -242,8 +281,7 @@ class Publisher:
         del self._lines[queue_key(line.queue)]
         if line.timer is not None:
             line.timer.cancel()
-        self.pending_bytes -= line.outbox.size_bytes
-        return line.outbox.discard(error)
+        return self._release(line.outbox.discard(error))
 
     def _is_deleted(self, line: _Line) -> bool:
         """Messages for a deleted queue are confirmed. Those for a deleted topic time out."""
@@ -337,10 +375,7 @@ class Publisher:
         if is_in_doubt and self._is_deleted(line):
             self._remove(line, None)
             return
-        before_bytes = outbox.size_bytes
-        batches = outbox.resolve(self._clock.monotonic_ms())
-        self.pending_bytes += outbox.size_bytes - before_bytes
-        self._confirm(line, batches)
+        self._confirm(line, self._release(outbox.resolve(self._clock.monotonic_ms())))
         if outbox.batches:
             self._wake(line)
 

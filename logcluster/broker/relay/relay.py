@@ -16,6 +16,7 @@ from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.broker.relay.carriers import Carrier, light_name
 from logcluster.broker.relay.dead_letters import DeadLetterRouter, MakeLetter
 from logcluster.broker.relay.light_queues import LightQueues, light_key, not_found
+from logcluster.broker.relay.pacing import COPY_OVERHEAD_BYTES, Pacing
 from logcluster.broker.relay.ports import (
     Confirmation,
     Consumer,
@@ -26,13 +27,16 @@ from logcluster.broker.relay.ports import (
     Receiver,
 )
 from logcluster.broker.relay.publishing import Publisher, resolved
+from logcluster.broker.requests.pools import Pools
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.named_queues import amqp_standby_source
 from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.core.relay.light_queue import LENGTH_LIMIT
+from logcluster.core.relay.message_memory import MessageMemory, memory_of
 from logcluster.core.relay.reply_names import is_reply_queue, reply_name, reply_queue
 from logcluster.model.errors import LogClusterError, QueueFull, QueueLocked, QueueNotFound, TopicReadOnly
 from logcluster.model.limits import REQUEST_DEADLINE_MS_DEFAULT
-from logcluster.model.routing.entries import NamedQueue, QueueCounts
+from logcluster.model.routing.entries import NamedQueue, Owner, QueueCounts
 from logcluster.model.routing.messages import Message
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.entropy import Entropy
@@ -56,6 +60,7 @@ class RelayEnvironment:
     producer_ids: ProducerIds
     make_letter: MakeLetter
     check_dead_letters: Callable[[NamedQueue], None]
+    pools: Pools
     clock: Clock
     entropy: Entropy
     turns: LoopBudget
@@ -82,9 +87,15 @@ class BrokerRelay:
         self._stored: Confirmation | None = None
         self._checked_image: MetadataImage | None = None
         self._standby_source = ""
+        self._pools = pools = environment.pools
+        self.users: dict[Owner, str] = {}
+        self.pacing = Pacing(pools["unconfirmed_messages"], clock)
+        memory = MessageMemory(pools["amqp_messages"])
         self.dead_letters = DeadLetterRouter(
             catalog,
-            publish=self.publish,
+            publish=self._publish_paced,
+            user_of=self._user_of,
+            memory=memory,
             make_letter=environment.make_letter,
             check_rights=environment.check_dead_letters,
             clock=clock,
@@ -94,15 +105,18 @@ class BrokerRelay:
         self.light_queues = LightQueues(
             delete=lambda queue: catalog.delete_queue(queue, queue.owner),
             dead_letter=self.dead_letters.send,
+            memory=memory,
+            report=pools.report,
             clock=clock,
             scope=scope,
         )
         self.publisher = Publisher(
             environment.carrier,
             metadata=environment.metadata,
+            pool=pools["unconfirmed_messages"],
             take_producer_id=environment.producer_ids.take,
             is_gone=self._is_gone,
-            on_refused=self.dead_letters.on_refused,
+            on_refused=self._on_refused,
             clock=clock,
             scope=scope,
         )
@@ -115,17 +129,17 @@ class BrokerRelay:
     def queue_added(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
         if queue.owner is not None and self._is_here(queue) and queue.owner.incarnation_id == self._incarnation_id:
-            self.light_queues.add(queue)
+            self.light_queues.add(queue, self._user_of(queue))
 
     def queue_removed(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
         self.light_queues.remove(queue)
         self.publisher.queue_removed(queue)
 
-    def publish(self, queue: NamedQueue, message: Message) -> Confirmation:
+    def publish(self, queue: NamedQueue, message: Message, user: str = "") -> Confirmation:
         """See `Publishing.publish`."""
         if queue.owner is None or queue.owner.broker_id != self._broker_id:
-            return self.publisher.publish(queue, message)
+            return self.publisher.publish(queue, message, user)
         try:
             self.light_queues.publish(queue, message)
         except QueueFull as error:
@@ -208,11 +222,11 @@ class BrokerRelay:
         self._require_here(queue)
         return self.light_queues.purge(queue)
 
-    def open_reply_queue(self, virtual_host: str) -> NamedQueue:
+    def open_reply_queue(self, virtual_host: str, user: str = "") -> NamedQueue:
         """See `Relay.open_reply_queue`."""
         queue = reply_queue(virtual_host, reply_name(self._broker_id, self._incarnation_id, self._entropy.random_id()))
         assert queue is not None
-        self.light_queues.add(queue)
+        self.light_queues.add(queue, user)
         return queue
 
     def close_reply_queue(self, queue: NamedQueue) -> None:
@@ -232,6 +246,18 @@ class BrokerRelay:
                 f"the message has no queue here, because this is a standby of cluster {self._standby_source}; "
                 "publish to the primary"
             )
+
+    async def _publish_paced(self, queue: NamedQueue, message: Message, user: str) -> Confirmation:
+        if not self._is_here(queue):
+            await self.pacing.wait(user, memory_of(message) + COPY_OVERHEAD_BYTES)
+        return self.publish(queue, message, user)
+
+    def _user_of(self, queue: NamedQueue) -> str:
+        return (queue.owner and self.users.get(queue.owner)) or self._catalog.creator_of(queue)
+
+    def _on_refused(self, queue: NamedQueue, message: Message) -> None:
+        self._pools.report(LENGTH_LIMIT, self._user_of(queue))
+        self.dead_letters.on_refused(queue, message)
 
     def _is_here(self, queue: NamedQueue) -> bool:
         return queue.owner is not None and queue.owner.broker_id == self._broker_id

@@ -69,19 +69,21 @@ class CloudMessageRequests:
         ]
         throttle_ms = self.quotas.produced(caller, sum(map(_size_of, records))) if self.quotas.is_on else 0
         sent = await (
-            self._send_once(caller, queue, records) if attributes.is_fifo else self._publish(queue, records, ids)
+            self._send_once(caller, queue, records)
+            if attributes.is_fifo
+            else self._publish(caller, queue, records, ids)
         )
         if throttle_ms:
             await self.quotas.hold(throttle_ms, None)
         return sent
 
     async def _publish(
-        self, queue: CloudQueue, records: Sequence[Message], ids: Sequence[str | None]
+        self, caller: Caller, queue: CloudQueue, records: Sequence[Message], ids: Sequence[str | None]
     ) -> list[SentMessage | LogClusterError]:
         entry = self.entries.named(queue)
         if entry is None:
             raise _deleted(queue)
-        confirmations = [self.relay.publish(entry, record) for record in records]
+        confirmations = [self.relay.publish(entry, record, caller.principal) for record in records]
         for confirmation in confirmations:
             if not confirmation.done():
                 await asyncio.shield(confirmation)

@@ -112,7 +112,7 @@ class CloudQueueRequests:
             self._access.check(caller, Operation.DESCRIBE_TOPIC, known.topic)
             with suppress(QueueNotFound):
                 # An empty change writes nothing. It returns the current entry when every broker has it.
-                current = await self._catalog.change_cloud_queue(known, Alter())
+                current = await self._catalog.for_user(caller.principal).change_cloud_queue(known, Alter())
                 cloud_rules.check_same_attributes(wanted, attributes, current)
                 return current.described(), False
         cloud_rules.check_entry(wanted)
@@ -120,7 +120,9 @@ class CloudQueueRequests:
         wanted = replace(wanted, author=self._check_redrive(caller, wanted, wanted.attributes.redrive))
         self._quotas.changing(caller, 1)
         with audited(caller, "create_cloud_queue", name, **_for_audit(attributes), tags=sorted(tags)):
-            stored = await self._catalog.change_cloud_queue(wanted, Create(wanted, tuple(attributes)))
+            stored = await self._catalog.for_user(caller.principal).change_cloud_queue(
+                wanted, Create(wanted, tuple(attributes))
+            )
         with suppress(LogClusterError, TimeoutError):  # `queue ls` knows a queue once it has been loaded
             async with asyncio.timeout(_LOAD_TIMEOUT_S):
                 await self._leases.count(leased_queue(stored), 0)
@@ -141,7 +143,7 @@ class CloudQueueRequests:
         author = self._check_redrive(caller, entry, cast("Redrive | None", attributes.get("redrive")))
         change = change._replace(author=author)
         with audited(caller, "alter_cloud_queue", name, **_for_audit(attributes)):
-            await self._catalog.change_cloud_queue(entry, change)
+            await self._catalog.for_user(caller.principal).change_cloud_queue(entry, change)
 
     async def tag(self, caller: Caller, name: str, tags: Mapping[str, str | None]) -> None:
         entry = await self._entry(caller, Operation.ALTER_TOPIC_CONFIG, name)
@@ -151,14 +153,14 @@ class CloudQueueRequests:
         )
         cloud_rules.changed(entry, change)
         with audited(caller, "tag_cloud_queue", name, tags=sorted(change.tags)[: 2 * cloud_rules.TAGS_MAX]):
-            await self._catalog.change_cloud_queue(entry, change)
+            await self._catalog.for_user(caller.principal).change_cloud_queue(entry, change)
 
     async def delete(self, caller: Caller, name: str) -> None:
         entry = await self._entry(caller, Operation.DELETE_TOPIC, name)
         self.check_timely()
         self._quotas.changing(caller, 1)
         with audited(caller, "delete_cloud_queue", name):
-            await self._catalog.change_cloud_queue(entry, Delete())
+            await self._catalog.for_user(caller.principal).change_cloud_queue(entry, Delete())
 
     # Move tasks. Whoever may receive and delete the messages of the source may start and cancel one.
 
@@ -195,7 +197,7 @@ class CloudQueueRequests:
         )
         move = StoredMove(task, tuple(target.id for target in targets), self._access.author_of(caller))
         with audited(caller, "start_move_task", source, destination=destination, rate_max=rate_max):
-            await self._catalog.change_cloud_queue(entry, StartMove(move))
+            await self._catalog.for_user(caller.principal).change_cloud_queue(entry, StartMove(move))
         return task
 
     async def moves(self, caller: Caller, source: str) -> list[MoveTask]:

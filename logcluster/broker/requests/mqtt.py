@@ -178,7 +178,7 @@ class MqttSession:
         publisher = requests.publisher
         headers = record_headers(publication, self._client_id)
         message = Message(publication.topic, publication.payload, headers)
-        outcome = publisher.publish(self._attachment, target, message)
+        outcome = publisher.publish(self._attachment, target, message, self._caller.principal)
         if publisher.is_congested(self._attachment, target):
             self._congested = target
         return outcome

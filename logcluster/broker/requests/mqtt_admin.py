@@ -112,7 +112,7 @@ class MqttAdminRequests:
                 raise UnknownTopicOrPartition(error.message) from error
             clients.storage.check(target.topic)
             headers = record_headers(Publication(topic, b"", qos=1, retain=True), b"")
-            outcomes.append(clients.relay.publish(target, Message(topic, b"", headers)))
+            outcomes.append(clients.relay.publish(target, Message(topic, b"", headers), caller.principal))
         for outcome in dict.fromkeys(outcomes):
             if (refusal := await asyncio.shield(outcome)) is not None:
                 raise refusal

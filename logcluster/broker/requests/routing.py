@@ -70,11 +70,13 @@ class RoutingRequests:
         connection_id = next(self._connection_ids)
         self._connections[connection_id] = connection
         owner = Owner(broker_id=self._broker_id, incarnation_id=self._incarnation_id, connection_id=connection_id)
+        self._environment.relay.users[owner] = caller.principal
         return RoutingSession(self._environment, caller, virtual_host, owner)
 
     async def close(self, session: RoutingSession) -> None:
         """Forget a connection and delete its exclusive queues. Cancellation: they are deleted in the background."""
         if session.owner is not None and self._connections.pop(session.owner.connection_id, None) is not None:
+            del self._environment.relay.users[session.owner]
             await self._catalog.release(session.owner)
 
     async def session(self, caller: Caller, virtual_host: str) -> RoutingSession:

@@ -81,7 +81,10 @@ class RoutingSession:
         self.owner = owner
         self._environment = environment
         self._access = environment.access
-        self._catalog = environment.catalog
+        # An import or a restore declares the entries of all users, so an administrator's have no share.
+        is_exempt = owner is None and environment.access.may(caller, Operation.ALTER_CLUSTER)
+        self._catalog = environment.catalog if is_exempt else environment.catalog.for_user(caller.principal)
+        self.pacing = environment.relay.pacing
         self._relay = environment.relay
         self._lapse_count = environment.catalog.lapse_count
 
@@ -375,7 +378,7 @@ class RoutingSession:
                 refused: Confirmation = asyncio.get_running_loop().create_future()
                 refused.set_result(error)
                 return refused
-        return self._relay.publish(queue, message)
+        return self._relay.publish(queue, message, self.caller.principal)
 
     def is_deleted(self, queue: NamedQueue) -> bool:
         """Whether a durable queue that `route` returned has been deleted since."""
@@ -386,6 +389,10 @@ class RoutingSession:
         return self.is_deleted(queue) or (
             queue.owner is not None and self._environment.is_fenced(queue.owner.broker_id)
         )
+
+    def is_local(self, queue: NamedQueue) -> bool:
+        """Whether a queue is in this broker's memory, so that its messages need no pacing."""
+        return queue.owner is not None and self.owner is not None and queue.owner.broker_id == self.owner.broker_id
 
     def is_congested(self, queue: NamedQueue) -> bool:
         """Whether the listener must wait for `room` before it publishes more to this queue."""
@@ -431,7 +438,7 @@ class RoutingSession:
 
     async def consume_replies(self, receiver: Receiver) -> tuple[NamedQueue, Consumer]:
         """Open a reply queue, whose name is the reply address. The listener must call `close_replies`."""
-        queue = self._relay.open_reply_queue(self.virtual_host)
+        queue = self._relay.open_reply_queue(self.virtual_host, self.caller.principal)
         return queue, await self._relay.consume(queue, receiver, ConsumerOptions())
 
     def close_replies(self, queue: NamedQueue) -> None:

@@ -7,7 +7,7 @@ A method that raises has changed nothing, and every method may be repeated. A de
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Final
@@ -25,14 +25,18 @@ from logcluster.core.catalog.records import (
     removal_key,
     with_author,
 )
-from logcluster.core.catalog.state import CatalogState, Keys, size_of, source_key
+from logcluster.core.catalog.sizes import memory_of, size_of
+from logcluster.core.catalog.state import CatalogState, Keys, source_key
 from logcluster.core.catalog.validation import describe, describe_name
-from logcluster.model.errors import ExchangeNotFound, PreconditionFailed, QueueNotFound, ReservedName
+from logcluster.model.errors import ExchangeNotFound, LimitExceeded, PreconditionFailed, QueueNotFound, ReservedName
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import RESERVED_PREFIX, Binding, Exchange, NamedQueue, Owner
 
 ENTRIES_MAX: Final = 250_000
 CATALOG_SIZE_BYTES_MAX: Final = 64 << 20
+CATALOG_MEMORY_BYTES_MAX: Final = 512 << 20
+CATALOG_LIMIT: Final = "catalog_size"
+"""The fact `limit` of the errors for those three limits."""
 BATCH_RECORDS_MAX: Final = 250
 BATCH_SIZE_BYTES_MAX: Final = 256 << 10
 _FULL_HINT: Final = "delete unused queues, exchanges or bindings"
@@ -41,6 +45,8 @@ _DECLARE_HINT: Final = "declare the queue first, or check its name and virtual h
 
 class CatalogRules:
     """Applies changes to a state, and remembers them until `take_batch`.
+
+    `user` is charged for what a request adds. Without one, only the limits of the whole catalog apply.
 
     Args:
         sequence: the position of the last change, which each change increments. A queue's ID is its position.
@@ -81,23 +87,23 @@ class CatalogRules:
 
     # -- requests ------------------------------------------------------------------------------------------------
 
-    def create_virtual_host(self, name: str) -> None:
+    def create_virtual_host(self, name: str, user: str = "") -> None:
         validation.check_name("virtual host name", name)
         if key_of(host := VirtualHost(name)) not in self.state.entries:
-            self._check_room(host)
-            self._put(host)
+            self._check_room([host], user)
+            self._put(host, user)
 
     def delete_virtual_host(self, name: str) -> None:
         self._remove(key_of(VirtualHost(name)))
 
-    def declare_exchange(self, exchange: Exchange) -> None:
+    def declare_exchange(self, exchange: Exchange, user: str = "") -> None:
         validation.check_exchange(exchange)
         current = self.state.exchange(exchange.virtual_host, exchange.name)
         if current is None:
-            self._add(exchange)
+            self._add(exchange, user)
         else:
             check_same_exchange(exchange, current)
-            self.create_virtual_host(exchange.virtual_host)
+            self.create_virtual_host(exchange.virtual_host, user)
 
     def delete_exchange(self, virtual_host: str, name: str, *, if_unused: bool) -> None:
         validation.check_exchange_name(virtual_host, name)
@@ -110,7 +116,7 @@ class CatalogRules:
             )
         self._remove(key)
 
-    def declare_queue(self, queue: NamedQueue) -> NamedQueue:
+    def declare_queue(self, queue: NamedQueue, user: str = "") -> NamedQueue:
         """Return the stored queue, which may be pending."""
         options = validation.queue_options(queue)
         current = self.state.queue(queue.virtual_host, queue.name)
@@ -123,7 +129,7 @@ class CatalogRules:
                 hint="choose another name",
             )
         queue = replace(queue, options=options, id=self.sequence + 1, topic_id=None)
-        self._add(queue)
+        self._add(queue, user)
         return queue
 
     def delete_queue(self, queue: NamedQueue, owner: Owner | None) -> None:
@@ -132,7 +138,7 @@ class CatalogRules:
             check_access(current, owner)
             self._remove(key_of(current))
 
-    def bind(self, binding: Binding, owner: Owner | None) -> None:
+    def bind(self, binding: Binding, owner: Owner | None, user: str = "") -> None:
         validation.check_binding(binding)
         host = binding.virtual_host
         source = self._exchange(host, binding.source)
@@ -146,7 +152,7 @@ class CatalogRules:
         if source.type == "headers":
             validation.check_match_mode(binding)
         if key_of(binding) not in self.state.entries:
-            self._add(binding)
+            self._add(binding, user)
 
     def unbind(self, binding: Binding, owner: Owner | None) -> None:
         validation.check_binding(binding)
@@ -167,7 +173,7 @@ class CatalogRules:
 
     # -- cloud queues --------------------------------------------------------------------------------------------
 
-    def create_cloud_queue(self, request: Create) -> CloudEntry:
+    def create_cloud_queue(self, request: Create, user: str = "") -> CloudEntry:
         """Return the stored queue, which may be pending."""
         wanted = request.entry
         current = self.state.by_topic.get(wanted.topic)
@@ -178,11 +184,13 @@ class CatalogRules:
         if not request.is_restored:
             cloud_rules.check_target(wanted, self.state.dead_letter_queue(wanted))
         entry = replace(wanted, id=self.sequence + 1, topic_id=None)
-        self._check_room(entry)
-        self._put(entry)
+        self._check_room([entry], user)
+        self._put(entry, user)
         return entry
 
-    def change_cloud_queue(self, name: str, queue_id: int, change: Alter | StartMove | UpdateMove) -> CloudEntry:
+    def change_cloud_queue(
+        self, name: str, queue_id: int, change: Alter | StartMove | UpdateMove, user: str = ""
+    ) -> CloudEntry:
         """Return the changed queue."""
         current = self.state.cloud_queue(name)
         if current is None or current.id != queue_id:
@@ -192,9 +200,10 @@ class CatalogRules:
             cloud_rules.check_target(entry, self.state.dead_letter_queue(entry))
         if entry != current:
             # A task must be able to end in a full catalog.
-            if not isinstance(change, UpdateMove):
-                self._check_size(size_of(entry) - size_of(current))
-            self._put(entry)
+            is_growing = not isinstance(change, UpdateMove) and memory_of(entry) > memory_of(current)
+            if is_growing:
+                self._check_room([entry], user, replaced=current)
+            self._put(entry, user if is_growing else "")
         return entry
 
     def announce_settings(self, topic: str) -> None:
@@ -226,27 +235,36 @@ class CatalogRules:
             raise ExchangeNotFound(f"no {describe_name('exchange', virtual_host, name)}")
         return exchange
 
-    def _check_room(self, *entries: Entry) -> None:
-        if len(self.state.entries) + len(entries) > ENTRIES_MAX:
-            raise PreconditionFailed(f"the catalog has reached its limit of {ENTRIES_MAX} entries", hint=_FULL_HINT)
-        self._check_size(sum(map(size_of, entries)))
+    def _check_room(self, entries: Sequence[Entry], user: str, replaced: Entry | None = None) -> None:
+        state = self.state
+        count, size_bytes = len(entries), sum(map(size_of, entries))
+        charge_bytes = memory_bytes = sum(map(memory_of, entries))
+        if replaced is not None:
+            count, size_bytes, memory_bytes = 0, size_bytes - size_of(replaced), memory_bytes - memory_of(replaced)
+            if creator := state.creators.get(key_of(replaced)):
+                user, charge_bytes = creator, memory_bytes
+        if user and state.account is not None:
+            state.account.check(user, charge_bytes)
+        for used, added, limit, unit in (
+            (len(state.entries), count, ENTRIES_MAX, "entries"),
+            (state.size_bytes, size_bytes, CATALOG_SIZE_BYTES_MAX, "bytes"),
+            (state.memory_bytes, memory_bytes, CATALOG_MEMORY_BYTES_MAX, "bytes of memory"),
+        ):
+            if added > 0 and used + added > limit:
+                # To SQS and MNS, `PreconditionFailed` means that the queue exists.
+                kind = LimitExceeded if isinstance(entries[0], CloudEntry) else PreconditionFailed
+                raise kind(f"the catalog has reached its limit of {limit} {unit}", hint=_FULL_HINT, limit=CATALOG_LIMIT)
 
-    def _check_size(self, added_bytes: int) -> None:
-        if added_bytes > 0 and self.state.size_bytes + added_bytes > CATALOG_SIZE_BYTES_MAX:
-            raise PreconditionFailed(
-                f"the catalog has reached its limit of {CATALOG_SIZE_BYTES_MAX} bytes", hint=_FULL_HINT
-            )
-
-    def _add(self, entry: Exchange | NamedQueue | Binding) -> None:
+    def _add(self, entry: Exchange | NamedQueue | Binding, user: str) -> None:
         host = VirtualHost(entry.virtual_host)
         entries: tuple[Entry, ...] = (entry,) if key_of(host) in self.state.entries else (host, entry)
-        self._check_room(*entries)
+        self._check_room(entries, user)
         for one in entries:
-            self._put(one)
+            self._put(one, user)
 
-    def _put(self, entry: Entry) -> None:
+    def _put(self, entry: Entry, user: str = "") -> None:
         key = key_of(entry)
-        self.state.put(key, entry)
+        self.state.put(key, entry, user)
         self._note(key, entry)
 
     def _erase(self, key: bytes) -> Entry:

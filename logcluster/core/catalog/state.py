@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from collections import Counter
 from typing import TypeAlias, TypeVar, cast
 
 from logcluster.core.catalog.cloud_entries import CLOUD_VIRTUAL_HOST, CloudEntry
@@ -14,43 +16,14 @@ from logcluster.core.catalog.records import (
     key_of,
     queue_key,
 )
+from logcluster.core.catalog.sizes import memory_of, size_of
 from logcluster.core.catalog.validation import predeclared
+from logcluster.core.rights.pools import Account, Pool
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Owner
-from logcluster.model.routing.table_json import table_to_json
 
 Keys: TypeAlias = dict[bytes, None]
 """An ordered set of entry keys."""
 Name = TypeVar("Name")
-
-
-def size_of(entry: Entry) -> int:
-    """Estimate the encoded size of an entry in bytes, erring on the high side."""
-    match entry:
-        case VirtualHost():
-            return 32 + len(entry.name.encode())
-        case TopicRemoval():
-            return 32 + len(entry.topic)
-        case Binding():
-            names = entry.virtual_host + entry.source + entry.destination + entry.routing_key
-        case Exchange():
-            names = entry.virtual_host + entry.name
-        case CloudEntry():
-            return _size_of_cloud_queue(entry)
-        case NamedQueue():
-            options = entry.options
-            names = f"{entry.virtual_host}{entry.name}{options.dead_letter_exchange}{options.dead_letter_routing_key}"
-    return 128 + len(entry.author) + len(names.encode()) + len(table_to_json(entry.arguments))
-
-
-def _size_of_cloud_queue(entry: CloudEntry) -> int:
-    redrive, permission = entry.attributes.redrive, entry.attributes.redrive_permission
-    texts = [entry.name, *entry.tags, *entry.tags.values(), *(permission.queues if permission else ())]
-    texts.append(redrive.queue if redrive else "")
-    size_bytes = 160 + len(entry.author)
-    for task, destination_ids, author in entry.moves:
-        texts += [task.handle, task.source, task.destination or "", task.failure_reason + author]
-        size_bytes += 48 + 6 * len(destination_ids)
-    return size_bytes + sum(len(text.encode()) + 5 for text in texts)
 
 
 def source_key(binding: Binding) -> bytes:
@@ -66,6 +39,8 @@ class CatalogState:
     """All entries by key.
 
     Attributes:
+        creators: the user who is charged for each entry, by its key. Not every entry has one.
+        account: has those charges after `open_account`.
         members: the exchanges, queues and bindings of each virtual host, by the host's key.
         outgoing: the bindings of each exchange, by the exchange's key.
         incoming: the bindings to each queue or exchange, by its key.
@@ -79,7 +54,10 @@ class CatalogState:
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
-        self.size_bytes = 0
+        self.size_bytes = self.memory_bytes = 0
+        self.creators: dict[bytes, str] = {}
+        self.account: Account | None = None
+        self._loaded_bytes: Counter[str] = Counter()
         self.members: dict[bytes, Keys] = {}
         self.outgoing: dict[bytes, Keys] = {}
         self.incoming: dict[bytes, Keys] = {}
@@ -113,8 +91,25 @@ class CatalogState:
         """Return the topics of the cloud queues whose redrive policy names this one."""
         return [cast(CloudEntry, self.entries[key]).topic for key in self.redriven.get(name, ())]
 
-    def put(self, key: bytes, entry: Entry) -> None:
-        """Add or replace an entry."""
+    def open_account(self, pool: Pool) -> Account:
+        """Charge the loaded entries and all later changes to a pool. The caller must close the account."""
+        self.account = pool.account()
+        while self._loaded_bytes:
+            self.account.add(*self._loaded_bytes.popitem())
+        return self.account
+
+    def _count(self, entry: Entry, creator: str, sign: int) -> None:
+        memory_bytes = sign * memory_of(entry)
+        self.size_bytes += sign * size_of(entry)
+        self.memory_bytes += memory_bytes
+        if creator and self.account is not None:
+            self.account.add(creator, memory_bytes)
+        elif creator:
+            self._loaded_bytes[creator] += memory_bytes
+
+    def put(self, key: bytes, entry: Entry, creator: str = "") -> None:
+        """Add or replace an entry. One that has a creator keeps it."""
+        creator = self.creators.get(key, creator)
         before = self._take(key) if key in self.entries else None
         self.entries[key] = entry
         if isinstance(entry, CloudEntry):
@@ -123,7 +118,9 @@ class CatalogState:
                 self.redriven.setdefault(entry.attributes.redrive.queue, {})[key] = None
             if not isinstance(before, CloudEntry) or is_pending(before):
                 self.unchecked.update(dict.fromkeys(self.source_topics(entry.name)))
-        self.size_bytes += size_of(entry)
+        if creator:
+            self.creators[key] = sys.intern(creator)
+        self._count(entry, creator, 1)
         if isinstance(entry, Exchange | NamedQueue | Binding):
             self.members.setdefault(key_of(VirtualHost(entry.virtual_host)), {})[key] = None
         match entry:
@@ -150,7 +147,7 @@ class CatalogState:
         entry = self.entries.pop(key)
         if isinstance(entry, CloudEntry) and entry.attributes.redrive is not None:
             _discard(self.redriven, entry.attributes.redrive.queue, key)
-        self.size_bytes -= size_of(entry)
+        self._count(entry, self.creators.pop(key, ""), -1)
         if isinstance(entry, Exchange | NamedQueue | Binding):
             _discard(self.members, key_of(VirtualHost(entry.virtual_host)), key)
         match entry:

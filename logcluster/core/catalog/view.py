@@ -117,7 +117,7 @@ class RoutingView:
         if queues is None:
             queues, depends_on_headers = self._walk(exchange, routing_keys, headers, publisher)
             if not depends_on_headers:
-                size_bytes = _CACHED_ROUTE_SIZE_BYTES + len(key[2]) + 8 * len(queues)
+                size_bytes = _CACHED_ROUTE_SIZE_BYTES + sum(map(len, key)) + 8 * len(queues)
                 if self._routes_size_bytes + size_bytes > ROUTE_CACHE_SIZE_BYTES_MAX:
                     self._forget_routes()
                 self._routes[key] = queues

@@ -77,6 +77,8 @@ RECURRING_SCHEDULES_LEVEL: Final = 3
 """From here on every broker can coordinate recurring schedules; older ones cannot read their timelines."""
 CATALOG_LEVEL: Final = 3
 """From here on every broker can coordinate and follow the catalog of exchanges and named queues."""
+CATALOG_CREATORS_LEVEL: Final = 4
+"""From here on the catalog stores which user is charged for each entry; older coordinators would drop that."""
 ACCESS_KEYS_LEVEL: Final = 3
 """From here on a user may have access keys; older nodes would drop them."""
 MQTT_ACLS_LEVEL: Final = 3

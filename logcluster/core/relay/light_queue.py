@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Hashable, Iterable, Sequence
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from typing import Final, Generic, TypeVar
 
 from logcluster.core.relay.consumers import QueueConsumers
+from logcluster.core.relay.message_memory import MessageMemory, memory_of
 from logcluster.model.errors import QueueFull
-from logcluster.model.limits import MIB
+from logcluster.model.limits import KIB, MIB
 from logcluster.model.routing.entries import QueueCounts, QueueOptions
 from logcluster.model.routing.messages import REPEAT, DeadLetterReason, Delivered, Message
 from logcluster.record.expiry import expiry_of
@@ -20,30 +21,14 @@ from logcluster.record.priority import priority_of
 
 QUEUE_MESSAGES_MAX: Final = 100_000
 QUEUE_BYTES_MAX: Final = 64 * MIB
-BROKER_BYTES_MAX: Final = 256 * MIB
+SHORT_QUEUE_BYTES: Final = 16 * KIB
+HEADROOM_DIVISOR: Final = 64
+"""This part of the pool is left in each share for short queues, so that stalled queues do not stop working ones."""
 DELIVERIES_PER_STEP: Final = 1_024
-_MESSAGE_OVERHEAD_BYTES: Final = 320
-_HEADER_OVERHEAD_BYTES: Final = 96
+LENGTH_LIMIT: Final = "queue_length"
+SIZE_LIMIT: Final = "exclusive_queue_size"
 
 Key = TypeVar("Key", bound=Hashable)
-
-
-def memory_of(message: Message) -> int:
-    """Estimate the bytes that a message occupies in memory."""
-    size_bytes = _MESSAGE_OVERHEAD_BYTES + len(message.value) + len(message.key or b"")
-    for name, value in message.headers:
-        size_bytes += _HEADER_OVERHEAD_BYTES + len(name) + len(value or b"")
-    return size_bytes
-
-
-class Memory:
-    """The bytes that all light queues of a broker hold."""
-
-    __slots__ = ("size_bytes", "size_bytes_max")
-
-    def __init__(self, size_bytes_max: int = BROKER_BYTES_MAX) -> None:
-        self.size_bytes = 0
-        self.size_bytes_max = size_bytes_max
 
 
 class _Entry:
@@ -78,11 +63,14 @@ class LightQueue(Generic[Key]):
     A message expires when it is the first of its priority, so one may wait behind a message with a longer life.
 
     Attributes:
+        user: who is charged for the messages.
         outgoing: messages that were dealt to consumers, and that the host has not passed on yet.
         letters: messages for the dead-letter exchange.
     """
 
-    def __init__(self, options: QueueOptions, memory: Memory) -> None:
+    def __init__(self, options: QueueOptions, memory: MessageMemory, user: str) -> None:
+        self.user = user
+        self._has_expiries = False
         self._options = options
         self._memory = memory
         self._levels: dict[int, _Level] = {}
@@ -119,7 +107,7 @@ class LightQueue(Generic[Key]):
         """Append all messages or none. Their time to live counts from `stamp_ms`, if that is later than now.
 
         Raises:
-            QueueFull: a length limit refuses them, or there is no memory for them.
+            QueueFull: a length limit refuses them, or there is no memory for them. The fact `limit` says which.
         """
         if self.ready_count:
             if self.consumers.credit:
@@ -129,10 +117,11 @@ class LightQueue(Generic[Key]):
         if options.overflow != "drop-head" and self._exceeds(len(messages), sum(len(m.value) for m in messages)):
             if options.overflow == "reject-publish-dlx" and options.dead_letter_exchange is not None:
                 self.letters.extend((message, "maxlen") for message in messages)
-            raise QueueFull("the queue has reached its length limit")
+            raise QueueFull("the queue has reached its length limit", limit=LENGTH_LIMIT)
         sizes = [memory_of(message) for message in messages]
-        self._reserve(len(sizes), sum(sizes))
+        self._reserve(messages, sizes)
         for message, memory_bytes in zip(messages, sizes, strict=True):
+            self._memory.add(self.user, message, memory_bytes)
             entry = self._new_entry(message, memory_bytes, max(now_ms, stamp_ms))
             if self.consumers.credit and not self.ready_count:
                 # A message that does not have to wait neither expires nor counts towards a length limit.
@@ -190,6 +179,23 @@ class LightQueue(Generic[Key]):
             while priority in self._levels and _is_expired(level.first, now_ms):
                 self._end(self._take(priority), "expired")
 
+    def expire_all(self, now_ms: int) -> bool:
+        """Also dead-letter the expired messages behind unexpired ones. Return whether any had expired."""
+        count = self.ready_count
+        for priority, level in list(self._levels.items()) if self._has_expiries else ():
+            for entry in (*(entry for _, entry in sorted(level.returned)), *level.fresh):
+                if _is_expired(entry, now_ms):
+                    self.ready_count -= 1
+                    self._ready_body_bytes -= len(entry.message.value)
+                    self._end(entry, "expired")
+            if self.ready_count < count:
+                level.fresh = deque(entry for entry in level.fresh if not _is_expired(entry, now_ms))
+                level.returned = [pair for pair in level.returned if not _is_expired(pair[1], now_ms)]
+                heapify(level.returned)
+                if not level.fresh and not level.returned:
+                    del self._levels[priority]
+        return self.ready_count < count
+
     def purge(self) -> int:
         """Remove the ready messages, and return their number."""
         count = self.ready_count
@@ -202,34 +208,40 @@ class LightQueue(Generic[Key]):
 
     def clear(self) -> None:
         """Forget all messages and consumers, because the queue is deleted."""
-        self._memory.size_bytes -= self._memory_bytes
-        self._memory_bytes = self._message_count = self.ready_count = self._ready_body_bytes = 0
-        self._levels.clear()
-        self._held.clear()
+        self.purge()
+        for key, held in list(self._held.items()):
+            self.acknowledge(key, list(held))
         self.outgoing.clear()
         self.consumers = QueueConsumers()
 
-    def _reserve(self, count: int, size_bytes: int) -> None:
-        memory = self._memory
+    def _reserve(self, messages: Sequence[Message], sizes: Sequence[int]) -> None:
+        memory, count, size_bytes = self._memory, len(sizes), sum(sizes)
         if self._message_count + count > QUEUE_MESSAGES_MAX or self._memory_bytes + size_bytes > QUEUE_BYTES_MAX:
             raise QueueFull(
                 f"an exclusive queue holds at most {QUEUE_MESSAGES_MAX} messages and {QUEUE_BYTES_MAX // MIB} MiB",
                 hint="consume and acknowledge its messages, or use a queue that is not exclusive",
+                limit=SIZE_LIMIT,
             )
-        if memory.size_bytes + size_bytes > memory.size_bytes_max:
-            raise QueueFull(
-                f"the exclusive queues of a broker hold at most {memory.size_bytes_max // MIB} MiB together",
-                hint="consume and acknowledge their messages, or use queues that are not exclusive",
-            )
+        pool = memory.pool
+        headroom_bytes = 0 if self._memory_bytes < SHORT_QUEUE_BYTES else pool.bytes_max // HEADROOM_DIVISOR
+        if not pool.fits(self.user, size_bytes + headroom_bytes):
+            cost = sum(memory.cost(self.user, message, size) for message, size in zip(messages, sizes, strict=True))
+            if not pool.fits(self.user, cost + headroom_bytes):
+                raise QueueFull(
+                    f"the exclusive queues of the queue's user have reached their share of `{pool.limit}`",
+                    hint="consume and acknowledge their messages, or use queues that are not exclusive",
+                    limit=pool.limit,
+                )
         self._message_count += count
         self._memory_bytes += size_bytes
-        memory.size_bytes += size_bytes
 
     def _new_entry(self, message: Message, memory_bytes: int, now_ms: int) -> _Entry:
         options = self._options
         entry = _Entry(message, self._next_offset, memory_bytes)
         self._next_offset += 1
         entry.expires_at_ms = expiry_of(message.headers)
+        if entry.expires_at_ms is not None:  # the queue's own time to live ends messages in order
+            self._has_expiries = True
         if options.message_ttl_ms is not None:
             limit_ms = now_ms + options.message_ttl_ms
             entry.expires_at_ms = limit_ms if entry.expires_at_ms is None else min(limit_ms, entry.expires_at_ms)
@@ -309,7 +321,7 @@ class LightQueue(Generic[Key]):
     def _end(self, entry: _Entry, reason: DeadLetterReason | None) -> None:
         self._message_count -= 1
         self._memory_bytes -= entry.memory_bytes
-        self._memory.size_bytes -= entry.memory_bytes
+        self._memory.remove(self.user, entry.message, entry.memory_bytes)
         if reason is not None and self._options.dead_letter_exchange is not None:
             self.letters.append((entry.message, reason))
 

@@ -87,13 +87,14 @@ class Batch(Generic[Ticket]):
 
     Attributes:
         ticket: the caller's handle for the outcome.
+        charges: the bytes that the caller has charged to each user.
         lone_message: the message of a batch in an outbox that does not combine messages.
         error: the response to the last attempt; in a resolved batch, the outcome.
     """
 
     __slots__ = (
-        "attempt", "base_sequence", "builder", "created_ms", "error", "is_stored", "is_uncertain", "lone_message",
-        "size_bytes", "ticket",
+        "attempt", "base_sequence", "builder", "charges", "created_ms", "error", "is_stored", "is_uncertain",
+        "lone_message", "size_bytes", "ticket",
     )  # fmt: skip
 
     def __init__(self, ticket: Ticket, created_ms: int, size_bytes_max: int) -> None:
@@ -101,6 +102,7 @@ class Batch(Generic[Ticket]):
         self.created_ms = created_ms
         self.builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=size_bytes_max, is_copy=True)
         self.size_bytes = 0
+        self.charges: dict[str, int] = {}
         self.lone_message: Message | None = None
         self.base_sequence: int | None = None
         self.attempt: Attempt[Ticket] | None = None

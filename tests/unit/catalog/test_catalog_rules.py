@@ -222,7 +222,9 @@ def test_a_successor_finishes_a_large_deletion_in_bounded_batches(rules, deleted
     assert not successor.state.incoming
 
 
-@pytest.mark.parametrize(("limit", "value"), [("ENTRIES_MAX", 2), ("CATALOG_SIZE_BYTES_MAX", 250)])
+@pytest.mark.parametrize(
+    ("limit", "value"), [("ENTRIES_MAX", 2), ("CATALOG_SIZE_BYTES_MAX", 250), ("CATALOG_MEMORY_BYTES_MAX", 6_000)]
+)
 def test_a_full_catalog_refuses_only_new_entries(rules, monkeypatch, limit, value):
     monkeypatch.setattr(rules_module, limit, value)
     queue = ready(rules, owner=ME)

@@ -19,7 +19,8 @@ from logcluster.core.catalog.cloud_rules import MOVES_KEPT_MAX
 from logcluster.core.catalog.queue_topics import group_settings, topic_settings
 from logcluster.core.catalog.records import key_of
 from logcluster.core.catalog.rules import CatalogRules
-from logcluster.core.catalog.state import CatalogState, size_of
+from logcluster.core.catalog.sizes import size_of
+from logcluster.core.catalog.state import CatalogState
 from logcluster.core.catalog.view import RoutingView
 from logcluster.core.cloud import moves
 from logcluster.core.cloud.moves import Letter, plan
@@ -180,7 +181,7 @@ def test_a_full_catalog_refuses_growth_but_lets_a_task_end(rules, monkeypatch):
     queue = change(rules, create(rules, "q", tags={"a": "1"}), StartMove(StoredMove(TASK)))
     monkeypatch.setattr(rules_module, "CATALOG_SIZE_BYTES_MAX", 1)
     for grow in (lambda: change(rules, queue, Alter(tags={"b": "2"})), lambda: create(rules, "r")):
-        with pytest.raises(errors.PreconditionFailed, match="limit"):
+        with pytest.raises(errors.LimitExceeded, match="limit"):
             grow()
     change(rules, queue, Alter(tags={"a": None}))
     assert not change(rules, queue, UpdateMove(replace(TASK, status="FAILED", failure_reason="why"))).active_move

@@ -3,8 +3,10 @@
 import pytest
 
 from logcluster.core.relay import light_queue
-from logcluster.core.relay.light_queue import DELIVERIES_PER_STEP, LightQueue, Memory, memory_of
+from logcluster.core.relay.light_queue import DELIVERIES_PER_STEP, LightQueue
+from logcluster.core.relay.message_memory import MessageMemory, memory_of
 from logcluster.core.relay.reply_names import is_reply_queue, reply_name, reply_queue
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import QueueFull
 from logcluster.model.header_names import PRIORITY_HEADER
 from logcluster.model.routing.entries import REPLY_QUEUE, QueueCounts, QueueOptions
@@ -13,7 +15,11 @@ from logcluster.record.expiry import expiry_header
 
 
 def make(memory=None, **options):
-    return LightQueue(QueueOptions(**{"dead_letter_exchange": "dlx", **options}), memory or Memory())
+    return LightQueue(
+        QueueOptions(**{"dead_letter_exchange": "dlx", **options}),
+        memory or MessageMemory(Pool("pool", 1 << 30)),
+        "user",
+    )
 
 
 def publish(queue, *bodies, now_ms=0, headers=()):
@@ -197,12 +203,12 @@ def test_held_messages_count_towards_the_bounds_and_a_batch_is_refused_whole(mon
     assert drain(queue) == "baa"
 
 
-def test_queues_share_the_memory_of_their_broker():
-    memory = Memory(2 * memory_of(Message(None, b"a", ())))
+def test_queues_share_the_memory_of_their_user():
+    memory = MessageMemory(Pool("pool", 4 * memory_of(Message(None, b"a", ()))))
     first, second = make(memory), make(memory)
     publish(first, *"ab")
     first.get(1, 0)
-    with pytest.raises(QueueFull, match="together"):
+    with pytest.raises(QueueFull, match="share"):
         publish(second, "c")
     first.clear()
     first.acknowledge(1, [0])

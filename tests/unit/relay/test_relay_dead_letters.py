@@ -5,7 +5,6 @@ from random import Random
 import pytest
 from support.sim.relays import Relays, message
 
-from logcluster.broker.relay import dead_letters
 from logcluster.core.amqp.messages import to_delivery
 from logcluster.core.amqp.properties import headers_of, split_properties
 from logcluster.model.errors import NotReady
@@ -133,8 +132,10 @@ def test_letters_that_can_never_arrive_are_dropped_and_counted(monkeypatch):
         cluster.call(0, router.send, await cluster.declare("c", owner_id=0, **to("durable")), large)
         await cluster.world.sleep_ms(10)
         light = await cluster.declare("d", owner_id=0, max_length=0, **to("full"))
-        monkeypatch.setattr(dead_letters, "BACKLOG_BYTES_MAX", 1_000)
-        await cluster.store(0, light, [1, bytes(1_000)])
+        await cluster.store(0, light, [1])
+        refusing = await cluster.declare("e", owner_id=0, max_length=0, overflow="reject-publish-dlx", **to("durable"))
+        cluster.relay(0).light_queues.memory.pool.bytes_max = 2_000
+        cluster.publish(0, refusing, [bytes(2_000)])
         await cluster.world.sleep_ms(10)
         monkeypatch.setattr(router, "_make_letter", lambda *_: int("malformed"))
         await cluster.store(0, light, [1])

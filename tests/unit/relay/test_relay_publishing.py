@@ -151,8 +151,6 @@ def test_a_message_for_a_deleted_queue_is_confirmed_and_does_not_reach_its_succe
 
 def test_an_unreachable_queue_congests_only_itself_and_fails_after_the_timeout(monkeypatch):
     monkeypatch.setattr(publishing, "CONGESTED_QUEUE_BYTES", 100_000)
-    monkeypatch.setattr(publishing, "CONGESTED_BROKER_BYTES", 100_000)
-    monkeypatch.setattr(publishing, "REFUSING_BROKER_BYTES", 200_000)
     unreachable, send = {"stuck"}, LaneCarrier.send
 
     def send_some(carrier, broker, parcels, results):
@@ -179,13 +177,10 @@ def test_an_unreachable_queue_congests_only_itself_and_fails_after_the_timeout(m
         unreachable.clear()
         await cluster.store(0, stuck, [2])
 
-    Relays(brokers=1).run(scenario)
+    Relays(brokers=1, settings={"pools.unconfirmed_messages_bytes_max": 400_000}).run(scenario)
 
 
-def test_the_memory_of_a_broker_is_bounded_and_a_shutdown_resolves_every_confirmation(monkeypatch):
-    monkeypatch.setattr(publishing, "REFUSING_BROKER_BYTES", 1)
-    monkeypatch.setattr(publishing, "PENDING_BYTES_MAX", 1)
-
+def test_the_memory_of_a_broker_is_bounded_and_a_shutdown_resolves_every_confirmation():
     async def scenario(cluster):
         queue, relay = await cluster.declare("jobs"), cluster.relay(0)
         confirmations = cluster.publish(0, queue, [1, 2])
@@ -193,7 +188,7 @@ def test_the_memory_of_a_broker_is_bounded_and_a_shutdown_resolves_every_confirm
         confirmations.append(cluster.call(0, relay.publish, queue, message(3)))
         assert await cluster.outcomes(confirmations) == [Disconnected, Overloaded, ShuttingDown]
 
-    Relays(brokers=1).run(scenario)
+    Relays(brokers=1, settings={"pools.unconfirmed_messages_bytes_max": 1_024}).run(scenario)
 
 
 def test_the_work_of_a_turn_and_the_size_of_a_request_are_bounded(monkeypatch):

@@ -128,7 +128,7 @@ def sqs_error(error: SqsError | SignatureRefused | LogClusterError) -> SqsError:
 def _name_of(error: LogClusterError) -> str:
     if isinstance(error, _DENIALS):
         return "AccessDenied"
-    if isinstance(error, errors.QueueFull | errors.StorageQuotaExceeded):
+    if isinstance(error, errors.QueueFull | errors.StorageQuotaExceeded | errors.LimitExceeded):
         return "OverLimit"
     if isinstance(error, errors.OverloadedError):
         return "RequestThrottled"

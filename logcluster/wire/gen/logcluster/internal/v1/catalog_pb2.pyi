@@ -35,9 +35,12 @@ class CatalogEntry(_message.Message):
     BINDING_FIELD_NUMBER: _builtins.int
     TOPIC_REMOVAL_FIELD_NUMBER: _builtins.int
     CLOUD_QUEUE_FIELD_NUMBER: _builtins.int
+    CREATOR_FIELD_NUMBER: _builtins.int
     author: _builtins.str
     """On whose behalf the entry passes messages on; see model/authors.py. From feature level 4."""
     virtual_host: _builtins.str
+    creator: _builtins.str
+    """The user who is charged for the entry, if any. From feature level 4."""
     @_builtins.property
     def exchange(self) -> _routing_entries_pb2.ExchangeEntry: ...
     @_builtins.property
@@ -60,10 +63,11 @@ class CatalogEntry(_message.Message):
         binding: _routing_entries_pb2.BindingEntry | None = ...,
         topic_removal: Global___CatalogTopicRemoval | None = ...,
         cloud_queue: Global___CatalogCloudQueue | None = ...,
+        creator: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "binding", b"binding", "cloud_queue", b"cloud_queue", "creator", b"creator", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["virtual_host", "exchange", "queue", "binding", "topic_removal", "cloud_queue"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
@@ -381,6 +385,7 @@ class ChangeCatalogRequest(_message.Message):
     OWNER_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     QUEUE_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
     create_virtual_host: _builtins.str
     delete_virtual_host: _builtins.str
     take_over: _builtins.bytes
@@ -391,6 +396,8 @@ class ChangeCatalogRequest(_message.Message):
     """The leader epoch of the sender's view. A coordinator of an earlier epoch refuses the request."""
     queue_leader_epoch: _builtins.int
     """Set if a queue's leader deletes it because it is unused. The request is refused if the queue has a later leader."""
+    user: _builtins.str
+    """The user to charge for what the change adds, if any. From feature level 4."""
     @_builtins.property
     def declare_exchange(self) -> _routing_entries_pb2.ExchangeEntry: ...
     @_builtins.property
@@ -429,10 +436,11 @@ class ChangeCatalogRequest(_message.Message):
         owner: _routing_entries_pb2.QueueOwner | None = ...,
         leader_epoch: _builtins.int = ...,
         queue_leader_epoch: _builtins.int | None = ...,
+        user: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "author", b"author", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "author", b"author", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__queue_leader_epoch: _TypeAlias = _typing.Literal["queue_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__queue_leader_epoch: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch"]  # noqa: Y015

@@ -1,0 +1,300 @@
+"""One AMQP user at each of its limits, beside a second user who must not notice."""
+
+import pytest
+from pamqp.body import ContentBody
+from pamqp.commands import Basic, Channel, Confirm, Connection, Exchange, Queue, Tx
+from pamqp.header import ContentHeader, ProtocolHeader
+from support.sim.teams import ANN, BOB, PASSWORD, ROOT, SETTINGS, Teams
+
+from logcluster.broker.catalog import client as catalog_client, writer
+from logcluster.broker.queues import log_reader, window
+from logcluster.broker.relay.carriers import LaneCarrier
+from logcluster.model.cloud.messages import NewMessage
+from logcluster.model.errors import Disconnected, LimitExceeded, Overloaded
+from logcluster.model.routing import entries
+from logcluster.node.cloud_messages import CloudMessaging
+from logcluster.node.queues import Queues
+from logcluster.node.routing import Routing
+from logcluster.rpc.cluster_secret import make_secret_file
+from logcluster.sim.lasting.amqp import _Connection, _take
+
+FRAME_BYTES = 100_000
+
+
+class Client(_Connection):
+    def publish(self, key, size=1, exchange="", **properties):
+        bodies = [ContentBody(bytes(min(FRAME_BYTES, size - start))) for start in range(0, size, FRAME_BYTES)]
+        header = ContentHeader(0, size, Basic.Properties(**properties))
+        self.send(Basic.Publish(exchange=exchange, routing_key=key), header, *bodies)
+
+    async def is_stored(self, *message, **properties):
+        self.publish(*message, **properties)
+        return isinstance(await self.call((Basic.Ack, Basic.Nack)), Basic.Ack)
+
+    async def declare(self, name, **options):
+        return (await self.call(Queue.DeclareOk, Queue.Declare(queue=name, **options))).message_count
+
+    async def fan_out(self, count, **options):
+        """Bind new queues to `amq.fanout`."""
+        names = [f"site-{number}" for number in range(count)]
+        for name in names:
+            await self.declare(name, **options)
+            await self.call(Queue.BindOk, Queue.Bind(queue=name, exchange="amq.fanout"))
+        return names
+
+    def arrived(self, kind):
+        return [one for one in iter(lambda: _take(self._received), None) if isinstance(one, kind)]
+
+
+class Scene(Teams):
+    async def play(self, script):
+        self.clients = []
+        await super().play(script)
+        for client in self.clients:
+            client.close()
+        await self.world.sleep_ms(500)
+        for via, machine in self.nodes.items():
+            for name in ("amqp_channels", "amqp_commands", "amqp_messages", "unconfirmed_messages"):
+                assert machine.node is None or self.pool(name, via).used_bytes == 0, name
+
+    async def connect(self, user, via=0, *, confirms=True):
+        client = await self.world.driver.network.connect(Client, self.nodes[via].amqp_endpoint, ssl_context=None)
+        self.clients.append(client)
+        await client.call(Connection.Start, ProtocolHeader(), channel=0)
+        tune = await client.call(Connection.Tune, Connection.StartOk(response=f"\0{user}\0{PASSWORD}"), channel=0)
+        await client.call(Connection.OpenOk, Connection.TuneOk(100, tune.frame_max, 0), Connection.Open(), channel=0)
+        await client.call(Channel.OpenOk, Channel.Open())
+        if confirms:
+            await client.call(Confirm.SelectOk, Confirm.Select())
+        return client
+
+    def pool(self, name, via=0):
+        return self.nodes[via].node.context.pools[name]
+
+    def refusals(self, name, via=0):
+        return self.nodes[via].node.context.pools.refusals[f"pools.{name}_bytes_max"]
+
+    def cut_off(self, prefix):
+        """Make the queues with this prefix unreachable until the returned list is cleared."""
+        prefixes, send = [prefix], LaneCarrier.send
+
+        def send_some(carrier, broker, parcels, results):
+            if any(parcel.queue.name.startswith(tuple(prefixes)) for parcel in parcels):
+                results([Disconnected("no route")] * len(parcels))
+            else:
+                send(carrier, broker, parcels, results)
+
+        self.patch(LaneCarrier, "send", send_some)
+        return prefixes
+
+
+def with_pools(brokers=1, **sizes):
+    def decorate(script):
+        def test(tmp_path, monkeypatch):
+            make_secret_file(tmp_path / "secret")
+            settings = {**SETTINGS, **{f"pools.{name}_bytes_max": size for name, size in sizes.items()}}
+            settings["security.secret_file"] = str(tmp_path / "secret")
+            scene = Scene(brokers=brokers, settings=settings, serves_amqp=True)
+            scene.patch = monkeypatch.setattr
+            # The simulator has neither TLS nor loopback addresses.
+            scene.patch("logcluster.broker.authentication.authenticator.may_send_passwords", lambda _: True)
+            scene.run(lambda _: scene.play(script))
+
+        return test
+
+    return decorate
+
+
+@with_pools(amqp_messages=400_000)
+async def test_stalled_exclusive_queues_take_only_their_users_share(scene):
+    ann, bob = await scene.connect("ann"), await scene.connect("bob")
+    await ann.fan_out(5, exclusive=True)
+    await ann.declare("own", exclusive=True)
+    await bob.declare("replies", exclusive=True)
+    # Five copies would exceed the share, but they have one body.
+    assert [await ann.is_stored("", 90_000, "amq.fanout") for _ in range(3)] == [True, True, False]
+    assert scene.refusals("amqp_messages") == 5
+    while await ann.is_stored("site-0", 1_000):
+        pass
+    assert await ann.is_stored("own", 2_000)
+    assert await ann.is_stored("replies", 100_000)
+    ann.close()
+    bob.close()
+    await scene.wait(lambda: not scene.pool("amqp_messages").used_bytes and not scene.relay(0).users)
+
+
+@with_pools(amqp_messages=200_000)
+async def test_expired_messages_behind_a_lasting_one_make_room(scene):
+    ann = await scene.connect("ann")
+    first, second = await ann.fan_out(2, exclusive=True)
+    assert await ann.is_stored(first) and await ann.is_stored(first, 80_000, expiration="500")
+    assert not await ann.is_stored(second, 80_000)
+    await scene.world.sleep_ms(2_000)
+    assert await ann.is_stored(second, 80_000)
+    assert await ann.declare(first, passive=True) == 1
+
+
+@with_pools(amqp_messages=200_000)
+async def test_the_transactions_of_a_users_connections_have_one_share(scene):
+    clients = first, second, bob = [await scene.connect(user, confirms=False) for user in ("ann", "ann", "bob")]
+    await first.declare("events", exclusive=True)
+    for client in clients:
+        await client.call(Tx.SelectOk, Tx.Select())
+        client.publish("events", 60_000)
+        await scene.world.sleep_ms(50)
+    assert ((await second.call(Channel.Close)).reply_code, scene.refusals("amqp_messages")) == (406, 1)
+    await bob.call(Tx.RollbackOk, Tx.Rollback())
+    await first.call(Tx.CommitOk, Tx.Commit())
+    assert (await first.call(Queue.PurgeOk, Queue.Purge(queue="events"))).message_count == 1
+    assert scene.pool("amqp_messages").used_bytes == 0
+
+
+@with_pools(unconfirmed_messages=2_000_000, amqp_commands=100_000)
+async def test_a_large_fan_out_waits_within_its_share_and_reaches_every_queue(scene):
+    ann, other, bob = [await scene.connect(user) for user in ("ann", "ann", "bob")]
+    names, pool = await ann.fan_out(6), scene.pool("unconfirmed_messages")
+    await bob.declare("jobs")
+    unreachable = scene.cut_off("site")
+    ann.publish("", 300_000, "amq.fanout")
+    for _ in range(10):
+        ann.publish("jobs", 10_000)
+    await scene.world.sleep_ms(500)
+    budget = scene.nodes[0].node.context.request_budget
+    for size_bytes in (pool.held_by("ann"), scene.pool("amqp_commands").held_by("ann"), budget.size_bytes):
+        assert 300_000 < size_bytes < 310_000
+    assert await bob.is_stored("jobs", 300_000) and await other.is_stored("jobs")
+    unreachable.clear()
+    await scene.world.sleep_ms(1_000)
+    assert not ann.arrived(Basic.Nack)
+    assert [await ann.declare(name, passive=True) for name in ["jobs", *names]] == [12] + [1] * 6
+    assert pool.used_bytes == budget.size_bytes == scene.pool("amqp_commands").used_bytes == 0
+
+
+@with_pools(unconfirmed_messages=400_000)
+async def test_dead_letters_wait_for_their_users_share_and_delay_nobody_elses(scene):
+    ann, bob = await scene.connect("ann"), await scene.connect("bob")
+    names = await ann.fan_out(4)
+    await bob.declare("letters")
+    unreachable, ending = scene.cut_off("site"), {"x-max-length": 0, "x-dead-letter-routing-key": "letters"}
+    for client, name, exchange in ((ann, "a", "amq.fanout"), (bob, "b", "")):
+        await client.declare(name, exclusive=True, arguments={**ending, "x-dead-letter-exchange": exchange})
+        assert await client.is_stored(name, 80_000)
+        await scene.world.sleep_ms(200)
+    assert await bob.declare("letters") == 1
+    unreachable.clear()
+    await scene.world.sleep_ms(1_000)
+    assert [await ann.declare(name) for name in names] == [1] * 4
+
+
+@with_pools(unconfirmed_messages=200_000)
+async def test_sqs_messages_beyond_the_share_are_refused(scene):
+    queue, messages = await scene.create("jobs"), scene.nodes[0].node.components.require(CloudMessaging).messages
+    unreachable, spawn = scene.cut_off("jobs"), scene.nodes[0].process.spawn
+    sizes = {ANN: [10] * 3 + [60_000] * 2, BOB: [60_000, 10]}
+    ann, bob = [
+        spawn(messages.send(caller, queue, [NewMessage(bytes(size)) for size in sizes[caller]]), name="send")
+        for caller in sizes
+    ]
+    await scene.world.sleep_ms(100)
+    unreachable.clear()
+    assert [isinstance(one, Overloaded) for one in await ann + await bob] == [False] * 4 + [True, False, False]
+    assert (scene.refusals("unconfirmed_messages"), scene.pool("unconfirmed_messages").largest_user_bytes) == (1, 0)
+
+
+@with_pools(amqp_channels=100_000)
+async def test_channels_and_consumers_are_refused_beyond_the_share(scene):
+    first, second = await scene.connect("ann"), await scene.connect("ann")
+    await first.declare("events", exclusive=True)
+    first.send(*[Basic.Consume(queue="events", nowait=True)] * 30)
+    assert (await first.call(Channel.Close)).reply_code == 406
+    for number in range(2, 20):
+        second.send(Channel.Open(), channel=number)
+    await scene.world.sleep_ms(50)
+    assert ([one.reply_code for one in second.arrived(Connection.Close)], scene.refusals("amqp_channels") > 1) == (
+        [530],
+        True,
+    )
+
+
+@with_pools(amqp_channels=100_000)
+async def test_too_many_unacknowledged_deliveries_lower_the_users_prefetch_to_one(scene):
+    clients = hoarder, worker, bob = [await scene.connect(user, confirms=False) for user in ("ann", "ann", "bob")]
+    for name, client in zip("abc", clients, strict=True):
+        await client.declare(name, exclusive=True)
+        await client.call(Basic.ConsumeOk, Basic.Consume(queue=name))
+    for name, count in (("a", 100), ("b", 10), ("c", 10)):
+        for _ in range(count):
+            bob.publish(name)
+            await scene.world.sleep_ms(3)
+    await scene.world.sleep_ms(50)
+    hoarded, *others = [len(client.arrived(Basic.Deliver)) for client in clients]
+    assert hoarded < 80 and others == [1, 10] and scene.refusals("amqp_channels")
+    await worker.call(Basic.Deliver, Basic.Ack(1))
+    hoarder.close()
+    await scene.world.sleep_ms(1_500)
+    assert len(worker.arrived(Basic.Deliver)) == 8
+
+
+@with_pools()
+async def test_large_records_of_many_queues_are_read_a_few_at_a_time_and_not_all_kept(scene):
+    ann = await scene.connect("ann")
+    names = await ann.fan_out(8)
+    for number in range(2, 10):
+        await ann.call(Channel.OpenOk, Channel.Open(), channel=number)
+    scene.patch(window, "WINDOWS_SIZE_BYTES_MAX", 1_000_000)
+    memory = scene.nodes[0].node.components.require(Queues).host.environment.memory
+    cut, cutting, samples = log_reader.LogReader._cut, set(), []
+
+    async def cut_slowly(reader, stored):
+        cutting.add(reader)
+        samples.append((len(cutting), memory.size_bytes))
+        await scene.nodes[0].process.clock.sleep_ms(50)
+        cutting.discard(reader)
+        return await cut(reader, stored)
+
+    scene.patch(log_reader.LogReader, "_cut", cut_slowly)
+    for _ in range(2):
+        assert await ann.is_stored("", 300_000, "amq.fanout")
+    for number, name in enumerate(names, 2):
+        ann.send(Basic.Qos(prefetch_count=1), Basic.Consume(queue=name), channel=number)
+    await scene.world.sleep_ms(2_000)
+    assert len(ann.arrived(Basic.Deliver)) == 8
+    assert max(samples)[0] == window.LARGE_READS_MAX and max(size for _, size in samples) <= 1_000_000
+
+
+@with_pools(brokers=3, definitions=100_000)
+async def test_the_share_of_definitions_holds_after_a_failover(scene):
+    def declaration(name):
+        return Exchange.Declare(exchange=name, arguments={"note": "x" * 6_000})
+
+    await scene.ask("create", "jobs", {}, {}, caller=ANN)
+    former_id = scene.coordinator_id()
+    via = (former_id + 1) % 3
+    ann, other, bob = [await scene.connect(user, via) for user in ("ann", "ann", "bob")]
+    await ann.call(Exchange.DeclareOk, declaration("first"))
+    held_bytes = scene.pool("definitions", former_id).held_by("ann")
+    scene.nodes[former_id].crash()
+    await scene.wait(lambda: scene.coordinator_id(via) not in (former_id, None))
+    await bob.call(Exchange.DeclareOk, declaration("bob"))
+    assert scene.pool("definitions", scene.coordinator_id(via)).held_by("ann") == held_bytes
+    assert (await other.call(Channel.Close, declaration("second"))).reply_code == 406
+    with pytest.raises(LimitExceeded):
+        await scene.ask("tag", "jobs", {str(key): "x" * 250 for key in range(50)}, via=via, caller=ANN)
+    assert scene.refusals("definitions", scene.coordinator_id(via)) == 2
+    await bob.call(Exchange.DeleteOk, Exchange.Delete(exchange="first"))
+    await ann.call(Exchange.DeclareOk, declaration("second"))
+    restore = await scene.on(via, scene.nodes[via].node.components.require(Routing).requests.session(ROOT, "/"))
+    await scene.on(via, restore.declare_exchange(entries.Exchange(name="large", arguments={"note": "x" * 15_000})))
+
+
+@with_pools()
+async def test_one_user_cannot_fill_the_coordinators_queue_of_changes(scene):
+    scene.patch(writer, "COORDINATOR_QUEUE_LENGTH_MAX", 4)
+    scene.patch(catalog_client, "USER_CHANGES_MAX", 3)
+    await scene.on(0, scene.catalog(0).ready())
+    changes = [
+        scene.catalog(0).for_user(user).declare_exchange(entries.Exchange(name=str(number)))
+        for number, user in enumerate(["ann"] * 10 + ["bob"])
+    ]
+    for task in [scene.nodes[0].process.spawn(change, name="change") for change in changes]:
+        await task
