@@ -36,6 +36,7 @@ class CatalogComponent(Component):
             metadata=context.loader,
             clock=context.clock,
             pools=context.pools,
+            replicas_per_user_max=lambda: context.settings.current.broker.replicas_per_user_max,
             turns=context.turns,
             on_fault=context.on_fault,
             may_be_fenced=context.lifecycle.may_be_fenced,

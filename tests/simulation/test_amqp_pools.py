@@ -88,12 +88,13 @@ class Scene(Teams):
         return prefixes
 
 
-def with_pools(brokers=1, **sizes):
+def with_pools(brokers=1, replicas=100, **sizes):
     def decorate(script):
         def test(tmp_path, monkeypatch):
             make_secret_file(tmp_path / "secret")
             settings = {**SETTINGS, **{f"pools.{name}_bytes_max": size for name, size in sizes.items()}}
             settings["security.secret_file"] = str(tmp_path / "secret")
+            settings["broker.replicas_per_user_max"] = replicas
             scene = Scene(brokers=brokers, settings=settings, serves_amqp=True)
             scene.patch = monkeypatch.setattr
             # The simulator has neither TLS nor loopback addresses.
@@ -298,3 +299,17 @@ async def test_one_user_cannot_fill_the_coordinators_queue_of_changes(scene):
     ]
     for task in [scene.nodes[0].process.spawn(change, name="change") for change in changes]:
         await task
+
+
+@with_pools(replicas=2)
+async def test_queues_with_a_topic_count_towards_the_users_replicas(scene):
+    ann, bob = await scene.connect("ann"), await scene.connect("bob")
+    for name in "aba":
+        await ann.declare(name)
+    await ann.declare("light", exclusive=True)
+    assert (await ann.call(Channel.Close, Queue.Declare(queue="c"))).reply_code == 406
+    with pytest.raises(LimitExceeded):
+        await scene.ask("create", "jobs", {}, {}, caller=ANN)
+    await bob.declare("c")
+    await bob.call(Queue.DeleteOk, Queue.Delete(queue="a"))
+    await scene.ask("create", "jobs", {}, {}, caller=ANN)

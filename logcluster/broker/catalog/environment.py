@@ -26,6 +26,7 @@ class CatalogEnvironment:
     broker_id: int
     metadata: MetadataLoader
     pools: Pools
+    replicas_per_user_max: Callable[[], int]
     clock: Clock
     turns: LoopBudget
     on_fault: FaultHandler

@@ -17,10 +17,13 @@ from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, Del
 from logcluster.core.catalog.records import StoredCatalog, TopicRemoval, is_pending, with_author
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.catalog.state import CatalogState
+from logcluster.core.controller.replica_shares import LIMIT, ReplicaShare
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.named_queues import check_leader_epoch
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator, Overloaded
+from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.principals import UserIndex
 from logcluster.model.routing.entries import NamedQueue, Owner
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
@@ -50,7 +53,7 @@ class CatalogLeader:
     def __init__(self, environment: CatalogEnvironment, committer: Committer, rules: CatalogRules, feed: Feed) -> None:
         self.feed = feed
         self._metadata = environment.metadata
-        self._pools = environment.pools
+        self._pools, self._replicas_per_user_max = environment.pools, environment.replicas_per_user_max
         self._account = rules.state.open_account(environment.pools["definitions"])
         self._committer = committer
         self._writer = Writer(environment, committer, rules, feed)
@@ -99,7 +102,9 @@ class CatalogLeader:
         match request.WhichOneof("change"):
             case "declare_queue":
                 wanted = with_author(entries.queue_from_proto(request.declare_queue), request.author)
-                queue = await self._declare_queue(wanted, lambda rules: rules.declare_queue(wanted, request.user))
+                queue = await self._declare_queue(
+                    wanted, request.user, lambda rules: rules.declare_queue(wanted, request.user)
+                )
             case "cloud_queue":
                 cloud_queue = await self._change_cloud_queue(request.cloud_queue, request.user)
             case "delete_queue":
@@ -128,7 +133,7 @@ class CatalogLeader:
         name, change, state = request.name, cloud_queues.change_from_proto(request), self._writer.state
         entry: CloudEntry | None = None
         if isinstance(change, Create):
-            entry = await self._declare_queue(change.entry, lambda rules: rules.create_cloud_queue(change, user))
+            entry = await self._declare_queue(change.entry, user, lambda rules: rules.create_cloud_queue(change, user))
         elif isinstance(change, Delete):
             await self._delete_queue(CloudEntry(name=name, id=request.id, attributes=CloudAttributes()), None)
         else:
@@ -141,7 +146,7 @@ class CatalogLeader:
             await self._topics.configured([TOPIC_PREFIX + name])
         return entry
 
-    async def _declare_queue(self, wanted: Queue, store: Callable[[CatalogRules], Queue]) -> Queue:
+    async def _declare_queue(self, wanted: Queue, user: str, store: Callable[[CatalogRules], Queue]) -> Queue:
         def declare(rules: CatalogRules) -> Queue | None:
             if wanted.owner is not None and not self._is_live(wanted.owner):
                 raise CoordinatorNotAvailable(f"broker {wanted.owner.broker_id} is fenced or has restarted")
@@ -149,6 +154,8 @@ class CatalogLeader:
             if current is not None and (self._reaper.has_lost_topic(current) or current is abandoned):
                 rules.delete_queue(current, None)
                 return None
+            if user and current is None and wanted.owner is None:
+                self._check_replicas(user)
             return store(rules)
 
         # A client of a failed broker can declare its exclusive queue again without waiting for the reaper.
@@ -159,6 +166,17 @@ class CatalogLeader:
             queue = await self._decide(wanted.topic, declare, lambda found: found is not None and is_pending(found))
             if queue is not None and not is_pending(queue):
                 return queue
+
+    def _check_replicas(self, name: str) -> None:
+        """The controller takes a queue's topic for the cluster's own, so its limit for each user is applied here."""
+        image, share = self._metadata.image, ReplicaShare(name, self._replicas_per_user_max())
+        catalog = image.topic_by_name(CATALOG_TOPIC)  # it is normally replicated like the queues
+        factor = 1 if catalog is None else len(catalog.partitions[0].replicas)
+        if (self._writer.state.topic_counts[name] + 1) * factor > share.remaining(image):
+            user = UserIndex().find(image.rights.users, name)
+            if user is None or not user.is_super:
+                self._pools.report(LIMIT, name)
+                raise share.refusal()
 
     async def _delete_queue(self, queue: NamedQueue, owner: Owner | None, leader_epoch: int | None = None) -> None:
         def delete(rules: CatalogRules) -> bool:

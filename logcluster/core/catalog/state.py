@@ -40,6 +40,7 @@ class CatalogState:
 
     Attributes:
         creators: the user who is charged for each entry, by its key. Not every entry has one.
+        topic_counts: how many queues with a topic each creator has.
         account: has those charges after `open_account`.
         members: the exchanges, queues and bindings of each virtual host, by the host's key.
         outgoing: the bindings of each exchange, by the exchange's key.
@@ -57,6 +58,7 @@ class CatalogState:
         self.size_bytes = self.memory_bytes = 0
         self.creators: dict[bytes, str] = {}
         self.account: Account | None = None
+        self.topic_counts: Counter[str] = Counter()
         self._loaded_bytes: Counter[str] = Counter()
         self.members: dict[bytes, Keys] = {}
         self.outgoing: dict[bytes, Keys] = {}
@@ -102,6 +104,8 @@ class CatalogState:
         memory_bytes = sign * memory_of(entry)
         self.size_bytes += sign * size_of(entry)
         self.memory_bytes += memory_bytes
+        if creator and isinstance(entry, NamedQueue) and entry.owner is None:
+            self.topic_counts[creator] += sign
         if creator and self.account is not None:
             self.account.add(creator, memory_bytes)
         elif creator:
