@@ -58,6 +58,8 @@ class FakeSession:
         self.is_present, self.is_cut_off = not request.clean_start, False
         self.expiry_s = min(request.expiry_s, owner.expiry_s_max)
         self.calls: list[tuple[Any, ...]] = []
+        self.limits: list[str] = []
+        self.alias_bytes, self.delivers_early = 0, False
         self.published: list[Publication] = []
         self.outgoing: list[Outgoing] = []
         self.closed: tuple[bool, int | None] | None = None
@@ -85,7 +87,13 @@ class FakeSession:
         self._pending[outcome] = is_exactly_once
         return outcome
 
-    def publish_delay_ms(self) -> int:
+    def report_limit(self, limit: str) -> None:
+        self.limits.append(limit)
+
+    def add_alias_bytes(self, size_bytes: int) -> None:
+        self.alias_bytes += size_bytes
+
+    def publish_delay_ms(self, *, is_exactly_once: bool = False) -> int:
         return self._owner.delay_ms
 
     def release(self, packet_id: int) -> Outcome:

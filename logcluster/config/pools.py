@@ -43,6 +43,20 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for the exchanges, bindings and AMQP, SQS and MNS queues that users declare in the whole cluster."""
     unconfirmed_messages_bytes_max: Dynamic[PoolBytes] = 128 * MIB
     """Memory for AMQP, MQTT, SQS and MNS messages that wait to be stored."""
+    mqtt_sessions_bytes_max: Dynamic[PoolBytes] = 192 * MIB
+    """Memory for the MQTT sessions that this broker leads, with their subscriptions and wills, and for topic aliases.
+    A session with one subscription takes about 1.8 KB."""
+    mqtt_deliveries_bytes_max: Dynamic[PoolBytes] = 64 * MIB
+    """Memory for messages on their way to MQTT clients. As it fills, clients get fewer messages at a time."""
+    mqtt_qos2_bytes_max: Dynamic[PoolBytes] = 48 * MIB
+    """Memory for the QoS 2 messages that wait for their topic, and for the packet IDs that wait for PUBREL."""
+    mqtt_requests_bytes_max: Dynamic[PoolBytes] = 32 * MIB
+    """Memory for the QoS 2 messages and the large SUBSCRIBE and UNSUBSCRIBE packets that wait for their response."""
+    mqtt_queued_bytes_max: Dynamic[PoolBytes] = 16_384 * MIB
+    """Disk space for the messages of the MQTT sessions that this broker leads, above which new subscriptions are
+    refused. Existing subscriptions keep receiving."""
+    mqtt_retained_bytes_max: Dynamic[PoolBytes] = 1_024 * MIB
+    """Disk space for the retained MQTT messages of the cluster, above which this broker refuses further ones."""
 
     def sizes(self) -> dict[str, int]:
         """Return the size of each pool by its name."""

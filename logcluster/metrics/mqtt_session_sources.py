@@ -6,25 +6,20 @@ from contextlib import suppress
 from typing import Final
 
 from logcluster.broker.mqtt.host import MqttHost
-from logcluster.broker.mqtt.retained import RetainedShard
-from logcluster.core.mqtt import records
 from logcluster.metrics.exposition import Sink
 from logcluster.model.errors import LogClusterError
 
 SAMPLE_INTERVAL_MS: Final = 15_000
-COUNT_PAUSE_FACTOR: Final = 50
-"""Counting reads every retained message, so it is followed by a pause this many times as long."""
 DROP_CAUSES: Final = ("queue_full", "expired", "invalid_record", "refused")
 
 
 class MqttSessionSource:
-    """Reports the sessions at scrape time. The lag and the retained messages are sampled by `run`."""
+    """Reports the sessions at scrape time. The lag is sampled by `run`."""
 
     def __init__(self, host: MqttHost) -> None:
         self._host = host
         self._clock = host.access.environment.clock
-        self._lag = self._retained_count = self._count_at_ms = 0
-        self._counted: tuple[RetainedShard, int] | None = None
+        self._lag = 0
 
     def collect(self, sink: Sink) -> None:
         """Put them."""
@@ -43,15 +38,14 @@ class MqttSessionSource:
     def collect_samples(self, sink: Sink) -> None:
         """Put the last results of `run`."""
         sink.put("logcluster_mqtt_dispatch_lag_records", self._lag if self._host.served else 0)
-        sink.put("logcluster_mqtt_retained_messages", 0 if self._host.keeper is None else self._retained_count)
+        sink.put("logcluster_mqtt_retained_messages", 0 if self._host.keeper is None else self._host.keeper.count)
 
     async def run(self) -> None:
         """Sample for ever. A value that cannot be read stays as it was."""
         while True:
             await self._clock.sleep_ms(SAMPLE_INTERVAL_MS)
-            for sample in (self._count_retained, self._measure_lag):
-                with suppress(LogClusterError):
-                    await sample()
+            with suppress(LogClusterError):
+                await self._measure_lag()
 
     async def _measure_lag(self) -> None:
         access, served = self._host.access, self._host.served
@@ -63,14 +57,3 @@ class MqttSessionSource:
             if (following := listeners.shard.following).is_on
         ]
         self._lag = max(lags, default=0)
-
-    async def _count_retained(self) -> None:
-        keeper, began_ms = self._host.keeper, self._clock.monotonic_ms()
-        if keeper is None:
-            self._counted = None
-        elif began_ms >= self._count_at_ms and (version := (keeper, keeper.stored_count)) != self._counted:
-            start, count = records.RETAINED, 0
-            while pairs := await keeper.writer.page(start, b"\xff"):
-                start, count = pairs[-1][0] + b"\0", count + len(pairs)
-            self._counted, self._retained_count = version, count
-            self._count_at_ms = began_ms + COUNT_PAUSE_FACTOR * (self._clock.monotonic_ms() - began_ms)

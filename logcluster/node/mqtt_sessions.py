@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from logcluster.api.mqtt_shard_service import MqttShardServicer
@@ -14,10 +15,11 @@ from logcluster.broker.mqtt.links import Links
 from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.broker.mqtt.log_topics import LogTopics
 from logcluster.broker.mqtt.publishing import FencedPublisher
+from logcluster.broker.mqtt.retained_usage import RetainedUsage
 from logcluster.broker.mqtt.retention import LogRetention
 from logcluster.broker.peers import Peers
 from logcluster.broker.relay.carriers import LaneCarrier
-from logcluster.broker.requests.mqtt import MqttRequests
+from logcluster.broker.requests.mqtt import MqttRequests, may_publish_will
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.core.mqtt.records import ChangeCodec, MqttCoordinator
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
@@ -57,6 +59,8 @@ class MqttSessions(Component):
             peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),
             forwarder=context.forwarder,
             take_producer_id=context.producer_ids.take,
+            pools=context.pools,
+            may_publish_will=partial(may_publish_will, context.access),
             clock=context.clock,
             turns=context.turns,
             on_fault=context.on_fault,
@@ -87,6 +91,7 @@ class MqttSessions(Component):
             access=context.access,
             quotas=context.quotas,
             storage=context.storage_quotas,
+            retained=RetainedUsage(environment, self.host.retained, self._scope),
             scope=self._scope,
         )
         topics.watch(self.requests.on_topics_changed)

@@ -32,6 +32,7 @@ class Connect(_Item, tag=1):
     will: LogMessage | None
     will_delay_s: int
     producer: Identity | None = None
+    will_author: str = ""
 
 
 class Resume(_Item, tag=2):
@@ -89,6 +90,7 @@ class Join(_Item, tag=8):
     number: int
     topic_filter: bytes
     window: int
+    principal: str = ""
 
 
 class Leave(_Item, tag=9):
@@ -126,7 +128,7 @@ class Response(_Item, tag=1):
 
 
 class Deliver(_Item, tag=2):
-    """Entries of an inbox; see `core.mqtt.inbox.Delivery`."""
+    """Entries of an inbox; see `core.mqtt.readers.Delivery`. An empty list asks the listener not to wait for SUBACK."""
 
     deliveries: list[tuple[int, bool, bytes | None]]
 

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from support.sim.mqtt_sessions import scenario
 
-from logcluster.broker.mqtt import feed, log_topics, retained
+from logcluster.broker.mqtt import feed, log_topics
 from logcluster.broker.mqtt.links import Attachment
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.mqtt import MqttSession
@@ -150,8 +150,6 @@ async def test_retained_mqtt_messages_come_from_memory_and_from_the_store(cluste
     await subscriber.wait_for(2)
     found = [(entry.topic, entry.payload, entry.retain) for _, _, entry in subscriber.packets]
     assert found == [(b"a/replaced", b"new", True), (b"a/stored", b"old", True)]
-    cluster.monkeypatch.setattr(retained, "FILTER_BYTES_MAX", 500)
-    assert (await subscriber.subscribe("#")).reason is Reason.QUOTA_EXCEEDED
 
 
 @scenario()
@@ -506,7 +504,7 @@ async def test_mqtt_sessions_and_messages_are_kept_while_a_starting_clock_is_unc
     now_ms = cluster.nodes[0].clock.now_ms()
     gap = range(now_ms + 2_000, now_ms + 6_000)
     with cluster.monkeypatch.context() as patch:
-        for module in ("mqtt.shard", "requests.mqtt"):
+        for module in ("cluster_clock", "mqtt.shard", "requests.mqtt"):
             patch.setattr(f"logcluster.broker.{module}.time_gap", lambda _: gap)
         await cluster.world.sleep_ms(7_000)
         device = await cluster.connect("returns")

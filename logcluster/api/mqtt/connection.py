@@ -318,7 +318,7 @@ class MqttConnection(ClientConnection):
             return
         self._is_ending, self.deadline_ms = True, SETTLE_TIMEOUT_MS
         if error is not None:
-            self._error = MqttError(error.reason, error.message)  # without the traceback, which holds the input
+            self._error = MqttError(error.reason, error.message, error.limit)  # its traceback would hold the input
             if error is not SHUTDOWN:
                 self.listener.log_ending(self.peer.address, self.login, error)
         if self._conversation is not None:

@@ -24,13 +24,14 @@ from logcluster.core.mqtt.codec.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC,
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
-from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX
+from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX, TOPIC_LIMIT
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB
 
 HELD_BYTES_MAX: Final = 64 * KIB
 HELD_OVERHEAD_BYTES: Final = 48
+ALIAS_OVERHEAD_BYTES: Final = 72
 RUNS_MAX: Final = 1_024
 TAKE_BYTES: Final = 16 * KIB
 OUTPUT_BYTES_MAX: Final = 64 * KIB
@@ -120,7 +121,7 @@ class Conversation:
             start, end = locate(data, position)
             if end - position > size_max:
                 message = f"a packet of {end - position} bytes exceeds mqtt.packet_bytes_max ({size_max})"
-                raise MqttError(Reason.PACKET_TOO_LARGE, message)
+                raise MqttError(Reason.PACKET_TOO_LARGE, message, "mqtt.packet_bytes_max")
             if end > size:
                 intake.needed_bytes = end - position
                 break
@@ -214,7 +215,7 @@ class Conversation:
             return 0
         if self._timer is not None:
             return 0
-        if delay_ms := self._session.publish_delay_ms():
+        if delay_ms := self._session.publish_delay_ms(is_exactly_once=is_exactly_once):
             self._timer = asyncio.get_running_loop().call_later(delay_ms / 1000, self._end_delay)
             return 0
         publication, packet_id, alias = decode_publication(first, data, start, end, terms.version)
@@ -242,12 +243,19 @@ class Conversation:
 
     def _with_alias(self, publication: Publication, alias: int) -> Publication:
         if alias > TOPIC_ALIASES_MAX:
-            raise MqttError(Reason.TOPIC_ALIAS_INVALID, f"topic alias {alias} exceeds {TOPIC_ALIASES_MAX}")
+            raise MqttError(
+                Reason.TOPIC_ALIAS_INVALID, f"topic alias {alias} exceeds {TOPIC_ALIASES_MAX}", "mqtt_topic_aliases"
+            )
         if len(publication.topic) > TOPIC_BYTES_MAX:
-            raise MqttError(Reason.TOPIC_NAME_INVALID, f"the topic name is longer than {TOPIC_BYTES_MAX} bytes")
+            raise MqttError(
+                Reason.TOPIC_NAME_INVALID, f"the topic name is longer than {TOPIC_BYTES_MAX} bytes", TOPIC_LIMIT
+            )
         if self._aliases is None:
             self._aliases = {}
         if publication.topic:
+            old = self._aliases.get(alias)
+            if growth := len(publication.topic) + (ALIAS_OVERHEAD_BYTES if old is None else -len(old)):
+                self._session.add_alias_bytes(growth)
             self._aliases[alias] = publication.topic
             return publication
         if alias not in self._aliases:
@@ -255,11 +263,13 @@ class Conversation:
         return publication._replace(topic=self._aliases[alias])
 
     def _refuse(self, qos: int, packet_id: int, error: MqttError) -> None:
-        if not qos:
-            self._context.count_dropped(self._caller, 1, error)
-        elif self._terms.version != V5:
+        if qos and self._terms.version != V5:
             self._context.totals.refused += 1
             raise error
+        if error.limit is not None:
+            self._session.report_limit(error.limit)
+        if not qos:
+            self._context.count_dropped(self._caller, 1, error)
         else:  # the negative acknowledgement waits for those before it
             outcome: Outcome = asyncio.get_running_loop().create_future()
             outcome.set_result(error.with_traceback(None))
@@ -331,7 +341,8 @@ class Conversation:
 
     def deliver(self) -> int:
         """Send a share of what the session has, and return the cost."""
-        if self._is_subscribing or not self.is_listening:  # SUBACK precedes the subscription's messages
+        # SUBACK precedes the subscription's messages if it can.
+        if (self._is_subscribing and not self._session.delivers_early) or not self.is_listening:
             return 0
         session, out, totals = self._session, self._link.out, self._context.totals
         version, size_max = self._terms.version, self._terms.send_bytes_max
@@ -353,6 +364,7 @@ class Conversation:
                     totals.delivered += 1
                 else:
                     totals.oversized += 1
+                    session.report_limit("mqtt_client_packet_size")
                     if packet_id:
                         session.discard(packet_id)
         self.has_outgoing = True
@@ -374,6 +386,8 @@ class Conversation:
 
     def close(self, error: MqttError | None) -> None:
         """Close the session. Call this once, after `stop`."""
+        if error is not None and error.limit is not None:
+            self._session.report_limit(error.limit)
         self._session.close(
             publishes_will=self._publishes_will,
             expiry_s=self._expiry_s,

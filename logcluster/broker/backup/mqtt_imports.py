@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.mqtt.host import MqttHost
-from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL
+from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL, MQTT_OWNERS_LEVEL
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import InvalidRequest
@@ -20,6 +20,7 @@ _SESSION_KINDS = frozenset(records.RECORD_TYPES) - {
     records.RESTORE_MARK,
     records.LINE,
     records.PRODUCER,
+    records.WILL_AUTHOR,
 }
 
 
@@ -58,6 +59,10 @@ class MqttImports:
             pairs = [pair for pair in pairs if pair[0][:1] != records.MAPS]
         # Clients before 0.14.0 send packet IDs; see `ShardTranslation.translate`.
         restored = [(key, decode_record(key, value)) for key, value in pairs if key[:1] != records.PACKET_ID]
+        keeps_user = self._environment.metadata.image.feature_level >= MQTT_OWNERS_LEVEL
+        restored = [
+            (key, one.stored(keeps_user=keeps_user) if key[:1] == records.RETAINED else one) for key, one in restored
+        ]
         # The shard of a session depends on the number of shards, and its queue on that shard's cursors.
         await self.topics[topic].ensure(partitions=mark.partition_count)
         if (count := self._environment.shard_count(topic)) != mark.partition_count:

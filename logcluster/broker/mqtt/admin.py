@@ -136,7 +136,7 @@ class MqttAdministration:
         ends = await access.reads.ends(access.topics.topics)
         start: bytes | None = after + b"\0"
         while start is not None:
-            (page,) = await self._host.retained.pages({topic_filter: start}, ends)
+            (page,) = await self._host.retained.pages([(topic_filter, start)], ends)
             start = page.resume_at if page.HasField("resume_at") else None
             wall_ms, gap = self._environment.clock.now_ms(), time_gap(self._environment.clock)
             for value in page.records:
@@ -164,7 +164,7 @@ def _describe(session: Session, subscriptions: Iterable[MqttSubscription] = ()) 
     return MqttSession(
         name=record.client_id,
         state=state,
-        principal=record.principal,
+        principal="" if session.is_shared else record.principal,
         broker_id=None if record.owner is None else record.owner.broker_id,
         disconnected_ms=record.changed_at_ms if state == "disconnected" else None,
         expiry_s=None if record.expiry_s == NEVER_EXPIRES else record.expiry_s,

@@ -9,12 +9,13 @@ from typing import Final
 
 from logcluster.broker.mqtt.links import Attachment, Links
 from logcluster.broker.mqtt.ports import Outcome, Receiver
-from logcluster.core.mqtt.inbox import Delivery
 from logcluster.core.mqtt.outgoing import Source, Window
+from logcluster.core.mqtt.readers import Delivery
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import SessionRequest, Subscription
 from logcluster.core.relay.outbox import Identity
+from logcluster.core.rights.pools import Pool
 from logcluster.wire import mqtt_link as wire
 
 MEMBER_WINDOW_MAX: Final = 250
@@ -34,15 +35,15 @@ class SessionAttachment(Attachment):
         staged_bytes: of the QoS 2 messages without an outcome.
         producer: the producer epoch that the shard has stored for this connection.
         is_in_doubt: a message has had an unknown outcome, so it may yet be appended.
-        is_cut_off: see `ClientSession`.
+        is_cut_off, delivers_early: see `ClientSession`.
     """
 
     __slots__ = (
-        "_client_id", "_is_closed", "_is_connected", "_links", "_receive_max", "_was_sent", "error", "is_cut_off",
-        "is_in_doubt", "members", "producer", "receiver", "staged_bytes", "window",
+        "_client_id", "_is_closed", "_is_connected", "_links", "_receive_max", "_was_sent", "delivers_early", "error",
+        "is_cut_off", "is_in_doubt", "members", "principal", "producer", "receiver", "staged_bytes", "window",
     )  # fmt: skip
 
-    def __init__(self, links: Links, client_id: str, receive_max: int) -> None:
+    def __init__(self, links: Links, client_id: str, principal: str, receive_max: int) -> None:
         super().__init__(*links.place(client_id))
         self.window = Window(Source(self.report_request()), receive_max)
         self.members: dict[bytes, Member] = {}
@@ -50,7 +51,8 @@ class SessionAttachment(Attachment):
         self.error: MqttError | None = None
         self.staged_bytes = 0
         self.producer: Identity | None = None
-        self.is_in_doubt = self.is_cut_off = False
+        self.is_in_doubt = self.is_cut_off = self.delivers_early = False
+        self.principal = principal
         self._links, self._client_id, self._receive_max = links, client_id, receive_max
         self._is_connected = self._is_closed = False
         self._was_sent = self.link.is_open
@@ -70,6 +72,8 @@ class SessionAttachment(Attachment):
         super().on_open()
 
     def on_deliveries(self, deliveries: list[Delivery]) -> None:
+        if not deliveries:
+            self.delivers_early = True
         self.add(self.window.source, deliveries)
 
     def add(self, source: Source, deliveries: list[Delivery]) -> None:
@@ -122,12 +126,14 @@ class SessionAttachment(Attachment):
             future.set_result(response)
 
     async def connect(
-        self, principal: str, request: SessionRequest, will: LogMessage | None, producer: Identity | None
+        self, request: SessionRequest, will: LogMessage | None, author: str, producer: Identity | None
     ) -> bool:
         """Open the session, and return whether it was present. Raises as `call`."""
         delay_s = 0 if request.will is None else request.will.delay_s
-        wanted = self._client_id, principal, request.clean_start, request.expiry_s, self._receive_max
-        response = await self.call(wire.Connect(self.handle, self.next_number(), *wanted, will, delay_s, producer))
+        wanted = self._client_id, self.principal, request.clean_start, request.expiry_s, self._receive_max
+        response = await self.call(
+            wire.Connect(self.handle, self.next_number(), *wanted, will, delay_s, producer, author)
+        )
         self.producer = producer
         for subscription in response.shared:
             self.join(subscription)
@@ -141,14 +147,16 @@ class SessionAttachment(Attachment):
             await self.call(wire.UseProducer(self.handle, self.next_number(), producer))
         self.producer = producer
 
-    def publish(self, packet_id: int, message: LogMessage, size_bytes: int) -> Outcome:
+    def publish(self, packet_id: int, message: LogMessage, size_bytes: int, pool: Pool) -> Outcome:
         outcome: Outcome = asyncio.get_running_loop().create_future()
 
         def finish(response: wire.Response) -> None:
             self.staged_bytes -= size_bytes
+            pool.add(self.principal, -size_bytes)
             outcome.set_result(error_of(response))
 
         self.staged_bytes += size_bytes
+        pool.add(self.principal, size_bytes)
         self._start(wire.Publish(self.handle, self.next_number(), packet_id, message), finish)
         return outcome
 
@@ -226,7 +234,8 @@ class Member(Attachment):
         self._join()
 
     def _join(self) -> None:
-        self.request(wire.Join(self.handle, self.next_number(), self._topic_filter, self._window), self._on_joined)
+        request = wire.Join(self.handle, self.next_number(), self._topic_filter, self._window, self._session.principal)
+        self.request(request, self._on_joined)
 
     def _on_joined(self, response: wire.Response) -> None:
         error = error_of(response)

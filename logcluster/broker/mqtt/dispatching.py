@@ -3,14 +3,17 @@
 A subscription starts when the cursors have passed the end that the log had after SUBSCRIBE arrived. It therefore gets
 nothing that was acknowledged earlier, and everything that is published after SUBACK. Its retained messages are the last
 ones before the cursors: those from the retained shard, updated with the records that this shard has passed meanwhile.
+
+A round handles a bounded amount of retained messages for each user. A request with more takes several rounds, and its
+subscriptions start in the last. Until then, it also gets the changes of the retained messages that it has been sent.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final
 
 from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS
@@ -19,38 +22,27 @@ from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.mqtt.cursors import Block, PartitionKey
 from logcluster.core.mqtt.dispatch import Dispatcher
-from logcluster.core.mqtt.messages import is_expired, make_entry
+from logcluster.core.mqtt.messages import is_expired, make_entry, read_record
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import RetainedRecord
-from logcluster.core.mqtt.requests import SEND_IF_NEW, SEND_NEVER, Subscription
-from logcluster.core.mqtt.retained import retained_in
+from logcluster.core.mqtt.requests import Subscription
+from logcluster.core.mqtt.retained import Found, Query, RecentChanges, retained_in
 from logcluster.core.mqtt.session import Session
 from logcluster.core.mqtt.sessions import Sessions
-from logcluster.core.mqtt.topics import SHARE_PREFIX, FilterTree
+from logcluster.core.mqtt.subscribing import Start, Starts
 from logcluster.model.errors import LogClusterError, RequestTimedOut
+from logcluster.model.limits import MIB
 
 HISTORY_MS: Final = 2_000
 """Covers the time between a listener and a shard learning of a new rule in `mqtt.topics`."""
 FILTERS_PER_ROUND: Final = 1_000
 REQUESTS_PER_TURN: Final = 100
-
-_Retained: TypeAlias = dict[bytes, RetainedRecord]
-_Seen: TypeAlias = FilterTree[dict[bytes, RetainedRecord | None]]
-
-
-class Start(NamedTuple):
-    """Subscriptions that wait for their starting point.
-
-    Attributes:
-        session: returns their session at that point, or None if they are no longer wanted.
-        done: receives a reason code for each, and ends the journal's operation.
-    """
-
-    subscriptions: list[Subscription]
-    session: Callable[[], Session | None]
-    done: Callable[[Session, list[int]], None]
-    fail: Callable[[MqttError], None]
-    takes_retained: bool = True
+SENT_BYTES_PER_ROUND: Final = 4 * MIB
+"""For one user. The shard dispatches nothing else meanwhile."""
+LARGE_FILL: Final = 1 / 4
+PAUSE_FILL: Final = 7 / 8
+RESUME_FILL: Final = 3 / 4
+"""A request that has filled `LARGE_FILL` of its inbox waits for the client between the other two levels."""
 
 
 class Dispatching:
@@ -62,22 +54,29 @@ class Dispatching:
         self._clock = access.environment.clock
         self._dispatcher = Dispatcher(sessions, self.following.cursors)
         self._between_blocks = asyncio.Lock()
-        self._starts: deque[Start] = deque()
+        self._starts = Starts()
+        self._paused: dict[Start, tuple[int, int]] = {}
+        """The requests that wait for their client, with `Inbox.next` and the time at which that last changed."""
         self._has_starts = asyncio.Event()
-        self._seen: _Seen | None = None
-        """During a round of subscriptions, the retained messages that the cursors have passed, by filter."""
+        self._seen: RecentChanges | None = None
+        """Exists during a round of subscriptions."""
 
     def add(self, start: Start) -> None:
-        self._starts.append(start)
+        self._starts.add(start)
         self._has_starts.set()
 
     def discard(self) -> None:
-        self._starts.clear()
+        self._starts, self._paused = Starts(), {}
 
     def tick(self) -> None:
         self.following.tick()
-        if self.following.is_on and self._sessions.index.is_empty and self._seen is None:
+        self._resume_paused()
+        if self.following.is_on and self._sessions.index.is_empty and not self._follows_retained:
             self.following.stop()
+
+    @property
+    def _follows_retained(self) -> bool:
+        return self._seen is not None or self._starts.is_watching
 
     async def dispatch(self) -> None:
         following = self.following
@@ -93,10 +92,12 @@ class Dispatching:
 
     async def _dispatch_block(self, block: Block) -> None:
         following = self.following
-        if self._seen is not None:
+        if self._follows_retained:
             for topic, record in retained_in(block, following.cursors.offsets[block.key]):
-                for changes in self._seen.match(topic):
-                    changes[topic] = record
+                if self._seen is not None:
+                    self._seen.add(block, topic, record)
+                if self._starts.is_watching:
+                    await self._send_change(topic, record)
         is_split = False
         while following.next_block() is block and not self._dispatcher.dispatch(block):
             is_split = True
@@ -113,99 +114,154 @@ class Dispatching:
     async def subscribe(self) -> None:
         while True:
             await self._has_starts.wait()
-            starts: list[Start] = []
-            filter_count = 0
-            while self._starts and filter_count < FILTERS_PER_ROUND:
-                starts.append(self._starts.popleft())
-                filter_count += len(starts[-1].subscriptions)
+            await self._run_round(self._starts.take(FILTERS_PER_ROUND))
             if not self._starts:
                 self._has_starts.clear()
-            try:
-                await self._start_all(starts)
-            except LogClusterError as error:
-                for start in starts:
-                    start.fail(MqttError(Reason.SERVER_UNAVAILABLE, f"cannot subscribe now: {error.message}"))
-            finally:
-                self._seen = None
+
+    async def _run_round(self, starts: list[Start]) -> None:
+        try:
+            await self._start_all(starts)
+        except LogClusterError as error:
+            for start in starts:
+                self._starts.unwatch(start)
+                start.fail(MqttError(Reason.SERVER_UNAVAILABLE, f"cannot subscribe now: {error.message}"))
+        finally:
+            self._seen = None
 
     async def _start_all(self, starts: list[Start]) -> None:
         following = self.following
-        seen: _Seen = FilterTree()
+        users: dict[Query, str] = {}
         for start in starts:
-            for subscription in start.subscriptions:
-                if start.takes_retained and _may_get_retained(subscription):
-                    seen.put(subscription.topic_filter, {})
-        self._seen = seen
+            for index, topic in start.unsent.items():
+                users.setdefault((start.subscriptions[index].topic_filter, topic), start.user)
+        seen = self._seen = RecentChanges(topic_filter for topic_filter, _ in users)
         topics = self._access.topics.topics
         ends = await self._access.reads.ends(topics)
+        seen.ends = ends
         if not following.is_on:
             following.cursors.start_at(topics, ends)
             following.start()
-        found = await self._retained.find_all(seen.values, ends)
+        found = await self._retained.find_some(users, ends)
         if not await following.reach(_behind(found, ends), REQUEST_TIMEOUT_MS):
             raise RequestTimedOut("the delivery of messages is behind the log")
         async with self._between_blocks:
             following.save()
-            for topic_filter, messages in found.items():
-                for topic, record in seen.values[topic_filter].items():
-                    if record is None:
-                        messages.pop(topic, None)
-                    else:
-                        messages[topic] = record
-            for count, start in enumerate(starts, 1):
-                await self._start(start, found)
-                if count % REQUESTS_PER_TURN == 0:
-                    await self._end_step()
+            await self._serve(starts, seen.apply(found))
 
-    async def _start(self, start: Start, found: Mapping[bytes, _Retained]) -> None:
+    async def _serve(self, starts: list[Start], found: Mapping[Query, Found]) -> None:
+        """Continue the requests. Those that get nothing go first in the next round."""
+        sent_bytes: Counter[str] = Counter()
+        skipped: list[Start] = []
+        served: list[Start] = []
+        for count, start in enumerate(starts, 1):
+            unsent, before_bytes = dict(start.unsent), start.sent_bytes
+            if await self._continue(start, found, before_bytes + SENT_BYTES_PER_ROUND - sent_bytes[start.user]):
+                self._starts.unwatch(start)
+            else:
+                self._starts.watch(start)
+                if start not in self._paused:
+                    (skipped if start.unsent == unsent else served).append(start)
+            sent_bytes[start.user] += start.sent_bytes - before_bytes
+            if count % REQUESTS_PER_TURN == 0:
+                await self._end_step()
+        for start in reversed(skipped):
+            self._starts.add(start, is_first=True)
+        for start in served:
+            self._starts.add(start)
+
+    async def _continue(self, start: Start, found: Mapping[Query, Found], sent_bytes_max: int) -> bool:
+        """Return whether the request has ended."""
         if (session := start.session()) is None:
-            return
-        codes: list[int] = []
-        accepted: dict[bytes, Subscription] = {}
-        for subscription in start.subscriptions:
-            topic_filter = subscription.topic_filter
-            is_new = topic_filter not in session.subscriptions and topic_filter not in accepted
-            gets_retained = start.takes_retained and _may_get_retained(subscription)
-            gets_retained &= is_new or subscription.retain_handling != SEND_IF_NEW
-            is_refused = is_new and not self._sessions.has_room(session, added_count=len(accepted) + 1)
-            if is_refused or (gets_retained and topic_filter not in found):
-                codes.append(Reason.QUOTA_EXCEEDED)
+            return True
+        if not start.codes:
+            start.admit(session, self._sessions.admit(session, start.subscriptions))
+        for index, topic in list(start.unsent.items()):
+            page = found.get((start.subscriptions[index].topic_filter, topic))
+            if page is None or start.sent_bytes >= sent_bytes_max:
                 continue
-            if gets_retained and not await self._send_retained(start, session, subscription, found[topic_filter]):
-                return
-            codes.append(subscription.qos)
-            if is_new or topic_filter in accepted:
-                accepted[topic_filter] = subscription
-        for subscription, code in zip(start.subscriptions, codes, strict=True):
+            if not await self._send_retained(start, session, index, page):
+                return True
+            if start in self._paused:
+                break
+        if start.unsent:
+            self._dispatcher.end_step()
+            return False
+        for subscription, code in zip(start.subscriptions, start.codes, strict=True):
             if code != Reason.QUOTA_EXCEEDED:
                 self._sessions.subscribe(session, subscription)
         self._dispatcher.save_step()
-        start.done(session, codes)
+        start.done(session, start.codes)
+        return True
 
-    async def _send_retained(self, start: Start, session: Session, options: Subscription, messages: _Retained) -> bool:
+    async def _send_retained(self, start: Start, session: Session, index: int, page: Found) -> bool:
         """Return False if the subscription is no longer wanted."""
-        identifiers = (options.identifier,) if options.identifier else ()
-        wall_ms = self._clock.now_ms()
-        for record in messages.values():
+        wall_ms, limits, resume_at = self._clock.now_ms(), self._sessions.limits, page.resume_at
+        start.begun[index] = None
+        for topic, record in page.messages.items():
             if self._dispatcher.is_step_full:
                 await self._end_step()
                 if start.session() is not session:
                     return False
-            entry = make_entry(record.body, min(record.qos, options.qos), retain=True, subscription_ids=identifiers)
+            if limits.fill(start.sent_count, start.sent_bytes) >= LARGE_FILL and self._fill(session) >= PAUSE_FILL:
+                self._pause(start, session)
+                resume_at = topic
+                break
+            entry = _entry(record.body, record.qos, start.subscriptions[index])
             if not is_expired(entry, wall_ms, time_gap(self._clock)):
                 self._dispatcher.enqueue(session, entry)
+                start.sent_count, start.sent_bytes = start.sent_count + 1, start.sent_bytes + len(entry)
+        if resume_at is None:
+            del start.unsent[index]
+        else:
+            start.unsent[index] = resume_at
         return True
 
+    async def _send_change(self, topic: bytes, record: RetainedRecord | None) -> None:
+        """Update the unfinished requests, unless their session gets the message through another subscription."""
+        if not (outdated := list(self._starts.outdated_by(topic))):
+            return
+        subscribers = {target.session for target in self._sessions.index.targets(topic)}
+        message = record or read_record(topic, None, (), 0)
+        for start, options in outdated:
+            if (session := start.session()) is not None and session not in subscribers:
+                self._dispatcher.enqueue(session, _entry(message.body, message.qos, options))
+            if self._dispatcher.is_step_full:
+                await self._end_step()
 
-def _may_get_retained(subscription: Subscription) -> bool:
-    return subscription.retain_handling != SEND_NEVER and not subscription.topic_filter.startswith(SHARE_PREFIX)
+    def _fill(self, session: Session) -> float:
+        inbox = self._sessions.inbox_of(session)
+        return self._sessions.limits.fill(inbox.count, inbox.size_bytes)
+
+    def _pause(self, start: Start, session: Session) -> None:
+        self._paused[start] = self._sessions.inbox_of(session).next, self._clock.monotonic_ms()
+        if session.reader is not None:
+            session.reader.channel.deliver(session.reader.handle, [])  # the listener must not wait for SUBACK
+
+    def _resume_paused(self) -> None:
+        now_ms = self._clock.monotonic_ms()
+        for start, (position, since_ms) in list(self._paused.items()):
+            if (session := start.session()) is not None and self._fill(session) >= RESUME_FILL:
+                if self._sessions.inbox_of(session).next != position:
+                    self._pause(start, session)
+                    continue
+                if now_ms - since_ms < REQUEST_TIMEOUT_MS:
+                    continue
+                self._sessions.host.budgets.report("mqtt_unread_retained_messages", start.user)
+                start.refuse_unsent()
+            del self._paused[start]
+            self.add(start)
 
 
-def _behind(found: Mapping[bytes, _Retained], ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+def _entry(body: bytes, qos: int, options: Subscription) -> bytes:
+    identifiers = (options.identifier,) if options.identifier else ()
+    return make_entry(body, min(qos, options.qos), retain=True, subscription_ids=identifiers)
+
+
+def _behind(found: Mapping[Query, Found], ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     """Extend the ends past the retained messages, so that no older record follows one as a live message."""
     extended = dict(ends)
-    for messages in found.values():
-        for topic_id, partition, offset, *_ in messages.values():
+    for page in found.values():
+        for topic_id, partition, offset, *_ in page.messages.values():
             if offset >= extended.get((topic_id, partition), offset + 1):
                 extended[topic_id, partition] = offset + 1
     return extended

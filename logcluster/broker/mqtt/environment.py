@@ -11,6 +11,7 @@ from logcluster.broker.metadata.controller_client import Channels, ControllerCli
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.peers import Peers, RetryPolicy
+from logcluster.broker.requests.pools import Pools
 from logcluster.config.sections import MqttSection
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.errors import CoordinatorNotAvailable
@@ -38,6 +39,8 @@ class MqttEnvironment:
     peers: Peers
     forwarder: Forwarder
     take_producer_id: Callable[[], Awaitable[int]]
+    pools: Pools
+    may_publish_will: Callable[[str, str, bytes], bool]
     clock: Clock
     turns: LoopBudget
     on_fault: FaultHandler | None

@@ -96,10 +96,12 @@ class LineForwarder:
     def _reroute_late(self, line: Line) -> None:
         """Stage a copy of each message that may have reached its topic after a shard has dropped the rule for it."""
         now_ms = stamp_ms(self._environment.clock)
-        for record in (staged.record for staged in line.sealed):
+        for record, user in ((staged.record, staged.user) for staged in line.sealed):
             is_late = now_ms - record.timestamp_ms >= log_topics.FORMER_RULES_MS // 2
             if is_late and (message := self._topics.reroute(record.message)) is not record.message:
-                self._sessions.forwarding.stage(record._replace(message=message, timestamp_ms=now_ms, packet_id=0))
+                self._sessions.forwarding.stage(
+                    record._replace(message=message, timestamp_ms=now_ms, packet_id=0), user
+                )
 
     async def _await_topic(self, line: Line) -> None:
         topic = line.record.topic

@@ -10,7 +10,7 @@ from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironme
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.peer_stream import PeerStream
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
-from logcluster.core.mqtt.inbox import Delivery
+from logcluster.core.mqtt.readers import Delivery
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.model.hashing import partition_of
 from logcluster.model.ids import Endpoint

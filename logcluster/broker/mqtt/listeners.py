@@ -12,17 +12,17 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.mqtt.dispatching import Start
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.shares import Shares
 from logcluster.core.metadata.feature_levels import MQTT_ROLLBACK_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
-from logcluster.core.mqtt.inbox import Delivery, Reader
+from logcluster.core.mqtt.readers import Delivery, Reader
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import Owner, SessionRecord
 from logcluster.core.mqtt.session import Session
 from logcluster.core.mqtt.sessions import taken_over
+from logcluster.core.mqtt.subscribing import Start
 from logcluster.core.mqtt.topics import SHARE_PREFIX
 from logcluster.model.errors import Disconnected, LogClusterError, NotCoordinator
 from logcluster.model.limits import MIB
@@ -162,8 +162,11 @@ class Listeners:
     def _settle(self, link: ListenerLink, operation: wire.Settle) -> None:
         session, reader = link.attached.get(operation.handle, (None, None))
         if session is not None and reader is not None and session.inbox is not None:
-            reader.direct_bytes -= operation.direct_bytes
+            if operation.direct_bytes:
+                reader.note_sent(operation.direct_bytes)
             session.inbox.settle(reader, operation.received, operation.finished)
+            if self._sessions.host.starved:
+                self.shard.wake_starved(1)
 
     def _request(
         self, link: ListenerLink, request: wire.Publish | wire.Release | wire.Subscribe | wire.Unsubscribe
@@ -195,7 +198,13 @@ class Listeners:
         else:
             find = partial(self._session_of, link, request.handle)
             self.shard.dispatching.add(
-                Start(request.subscriptions, find, partial(self._subscribed, link, request), respond)
+                Start(
+                    session.record.principal,
+                    request.subscriptions,
+                    find,
+                    partial(self._subscribed, link, request),
+                    respond,
+                )
             )
 
     def _subscribed(self, link: ListenerLink, request: wire.Subscribe, session: Session, codes: list[int]) -> None:
@@ -217,25 +226,26 @@ class Listeners:
         if not link.is_open or request.handle not in link.joining:
             return
         wall_ms, owner = self._clock.now_ms(), link.owner(request.handle)
-        reader = Reader(link, request.handle, request.window)
+        reader = Reader(link, request.handle, request.window, request.principal)
+        wanted = SessionRecord(
+            request.client_id,
+            request.principal,
+            request.expiry_s,
+            owner,
+            changed_at_ms=wall_ms,
+            will=request.will,
+            will_delay_s=request.will_delay_s,
+        )
         try:
             if self._journal.size_bytes >= UNCOMMITTED_BYTES_MAX:
+                self.shard.environment.pools.report("mqtt_uncommitted_changes", request.principal)
                 raise MqttError(Reason.SERVER_BUSY, "too many changes of sessions wait to be stored")
-            old = self._sessions.check_connect(request.client_id, request.principal, wall_ms)
+            old = self._sessions.check_connect(wanted)
             if old is not None and (old.record.owner not in (None, owner) or old in self.shard.evictions.pending):
                 probe("mqtt.session.taken_over")
                 self.shard.evictions.evict(old, taken_over()).waiters.append(partial(self._connect, link, request))
                 return
-            wanted = SessionRecord(
-                request.client_id,
-                request.principal,
-                request.expiry_s,
-                owner,
-                changed_at_ms=wall_ms,
-                will=request.will,
-                will_delay_s=request.will_delay_s,
-            )
-            session = self._sessions.connect(wanted, reader, clean_start=request.clean_start)
+            session = self._sessions.connect(wanted, reader, request.will_author, clean_start=request.clean_start)
         except MqttError as error:
             link.respond(request, error)
             return
@@ -270,7 +280,7 @@ class Listeners:
             link.end(operation.handle, MqttError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session"))
             return
         probe("mqtt.session.resumed")
-        reader = Reader(link, operation.handle, operation.window)
+        reader = Reader(link, operation.handle, operation.window, session.record.principal)
         self._sessions.resume(session, reader, received_end=operation.received_end)
         self._attach(link, session, reader)
         self._sessions.start_delivery(session, reader)
@@ -305,8 +315,8 @@ class Listeners:
             if not link.is_open or request.handle not in link.joining:
                 return None
             del link.joining[request.handle]
-            reader = Reader(link, request.handle, request.window)
+            reader = Reader(link, request.handle, request.window, request.principal)
             link.attached[request.handle] = session, reader
             return reader
 
-        self.shares.join(request.topic_filter.decode(), attach, partial(link.respond, request))
+        self.shares.join(request.topic_filter.decode(), request.principal, attach, partial(link.respond, request))

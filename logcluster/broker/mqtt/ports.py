@@ -52,6 +52,16 @@ class ClientSession(Protocol):
     @property
     def is_cut_off(self) -> bool: ...
 
+    @property
+    def delivers_early(self) -> bool:
+        """Whether messages must be sent before SUBACK, because the retained ones do not fit into the session."""
+
+    def report_limit(self, limit: str) -> None:
+        """Log and count that the client has exceeded a limit."""
+
+    def add_alias_bytes(self, size_bytes: int) -> None:
+        """Charge for topic aliases until `close`, or raise `MqttError`. A negative size releases."""
+
     def publish(self, publication: Publication, packet_id: int) -> Outcome:
         """Store a message in the log. With QoS 2, a packet ID that was not released stores nothing again.
 
@@ -61,7 +71,7 @@ class ClientSession(Protocol):
             MqttError: the topic is not valid, or the client may not publish to it.
         """
 
-    def publish_delay_ms(self) -> int:
+    def publish_delay_ms(self, *, is_exactly_once: bool = False) -> int:
         """Return for how long the listener must not publish, because of a quota or a backlog. Usually 0."""
 
     def release(self, packet_id: int) -> Outcome:

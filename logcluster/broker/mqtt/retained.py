@@ -7,25 +7,29 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from heapq import merge
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
 
+from logcluster.broker.cluster_clock import expiry_ms
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_POLICY, MqttEnvironment
 from logcluster.broker.mqtt.following import Following, LogAccess
 from logcluster.broker.mqtt.log_reads import offsets_of, positions_of
 from logcluster.broker.mqtt.writer import Pairs, ShardWriter
+from logcluster.core.metadata.feature_levels import MQTT_OWNERS_LEVEL
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.cursors import Block, PartitionKey, RecordCheck
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
+from logcluster.core.mqtt.messages import NEVER_MS, entry_expiry_ms
 from logcluster.core.mqtt.records import RetainedRecord
-from logcluster.core.mqtt.retained import retained_in, search
+from logcluster.core.mqtt.retained import OVERHEAD_BYTES, Found, Query, retained_in, search
+from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import CoordinatorLoadInProgress
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
-from logcluster.model.limits import MIB
+from logcluster.model.limits import KIB, MIB
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.log_rate_limit import LogRateLimit
 from logcluster.runtime.scope import TaskScope
@@ -41,10 +45,15 @@ CATCH_UP_MS: Final = 800
 RESPONSE_COST_MAX: Final = 4_000
 RESPONSE_BYTES_MAX: Final = 1 * MIB
 QUERIES_PER_REQUEST_MAX: Final = 200
-FILTER_BYTES_MAX: Final = 64 * MIB
-"""The retained messages that one filter may match. Each counts `FOUND_OVERHEAD_BYTES` more than its size."""
-SEARCH_BYTES_MAX: Final = 4 * FILTER_BYTES_MAX
-FOUND_OVERHEAD_BYTES: Final = 200
+USER_SEARCH_BYTES: Final = 1 * MIB
+SEARCH_BYTES: Final = 4 * MIB
+"""`find_some` stops at these sizes. Each incomplete page counts `PAGE_COST_BYTES` more, because it may be empty."""
+PAGE_COST_BYTES: Final = 16 * KIB
+SCAN_INTERVAL_MS: Final = 10_000
+SCAN_PAUSE_FACTOR: Final = 50
+URGENT_PAUSE_FACTOR: Final = 10
+"""A scan is followed by a pause that is this many times as long. It is urgent if a user may be near its share."""
+REPORTED_USERS_MAX: Final = 100
 
 _Change = tuple[bytes, bytes]
 """A topic and its encoded record. An empty record is a deletion."""
@@ -54,7 +63,11 @@ _Recent = list[_Change]
 class RetainedShard:
     """The leader of `__logcluster_mqtt_retained`, for one leadership.
 
-    It is the only shard that reads every record once, so it counts the invalid ones in `dropped`.
+    It is the only shard that reads every record once, so it counts the invalid ones in `dropped`. It alone deletes
+    expired messages.
+
+    Attributes:
+        count: the number of messages at the last scan.
     """
 
     def __init__(self, access: LogAccess, writer: ShardWriter, dropped: Counter[str]) -> None:
@@ -66,8 +79,13 @@ class RetainedShard:
         self._recent: dict[bytes, _Change] = {}
         """The last change of each topic, if the store may lack it."""
         self._sorted: _Recent | None = None
-        self.stored_count = 0
-        """The changes that have reached the store."""
+        self._environment = access.environment
+        self.count = 0
+        self._usage: dict[str, int] = {}
+        self._written_bytes = self._expiry_ms = 0
+        """What has reached the store since the last scan began, and the first expiry time that the scan found."""
+        self._stored_meanwhile: set[bytes] | None = None
+        """While the scan reads a page, the topics whose changes have left `_recent`."""
 
     async def start(self, scope: TaskScope) -> None:
         async for _, record in self.writer.load():
@@ -76,6 +94,7 @@ class RetainedShard:
         scope.spawn(self.writer.run(), name="writer")
         scope.spawn(self._follow(), name="follow")
         scope.spawn(self._tick(), name="tick")
+        scope.spawn(self._scan_when_due(), name="scan")
 
     def stop(self) -> None:
         self.following.stop()
@@ -102,14 +121,21 @@ class RetainedShard:
 
     def _change(self, topic: bytes, record: RetainedRecord | None) -> None:
         journal = self.writer.journal
-        change = self._recent[topic] = topic, b"" if record is None else encode_record(record)
         if record is None:
+            change = topic, b""
             journal.delete(records.RETAINED + topic)
         else:
-            journal.put(records.RETAINED + topic, record)
+            stored = record.stored(keeps_user=bool(record.user) and self._stores_users)
+            change = topic, encode_record(stored)
+            journal.put(records.RETAINED + topic, stored)
+        self._recent[topic] = change
         self._sorted = None
         journal.when_stored(partial(self._on_stored, topic, change))
         journal.end()
+
+    @property
+    def _stores_users(self) -> bool:
+        return self._environment.metadata.image.feature_level >= MQTT_OWNERS_LEVEL
 
     def _count_invalid(self, block: Block) -> None:
         if offsets := self._check.invalid_offsets(block, self.following.cursors.offsets[block.key], MESSAGE_BYTES_MAX):
@@ -118,13 +144,57 @@ class RetainedShard:
                 log.warning("mqtt_record_ignored", partition=f"{block.topic}-{block.key[1]}", offset=offsets[0])
 
     def _on_stored(self, topic: bytes, change: _Change) -> None:
-        self.stored_count += 1
+        self._written_bytes += OVERHEAD_BYTES + len(topic) + len(change[1])
+        if self._stored_meanwhile is not None:
+            self._stored_meanwhile.add(topic)
         if self._recent.get(topic) is change:  # an equal one may be a later deletion
             del self._recent[topic]
             self._sorted = None
 
+    async def _scan_when_due(self) -> None:
+        clock, pool = self._clock, self._environment.pools["mqtt_retained"]
+        while True:
+            began_ms = clock.monotonic_ms()
+            await self._scan()
+            took_ms = clock.monotonic_ms() - began_ms
+            routine_ms = began_ms + max(SCAN_INTERVAL_MS, SCAN_PAUSE_FACTOR * took_ms)
+            await clock.sleep_ms(URGENT_PAUSE_FACTOR * took_ms)
+            while True:
+                await clock.sleep_ms(TICK_MS)
+                is_outdated = self._written_bytes or self._expiry_ms <= expiry_ms(clock)
+                is_urgent = sum(self._usage.values()) + self._written_bytes >= pool.share_bytes * 3 // 4
+                if is_outdated and (is_urgent or clock.monotonic_ms() >= routine_ms):
+                    break
+
+    async def _scan(self) -> None:
+        """Delete the expired messages, and measure the others."""
+        self._written_bytes, self._expiry_ms = 0, NEVER_MS
+        sizes: Counter[str] = Counter()
+        start, count = records.RETAINED, 0
+        while True:
+            changed = self._stored_meanwhile = set()
+            pairs = await self.writer.page(start, b"\xff")
+            self._stored_meanwhile = None
+            if not pairs:
+                break
+            start, wall_ms = pairs[-1][0] + b"\0", expiry_ms(self._clock)
+            for key, value in pairs:
+                topic, record = key[1:], decode_record(key, value)
+                if (expires_ms := entry_expiry_ms(b"\0" + record.body[:8])) > wall_ms:
+                    self._expiry_ms = min(self._expiry_ms, expires_ms)
+                    sizes[record.user or ANONYMOUS] += OVERHEAD_BYTES + len(topic) + len(value)
+                    count += 1
+                elif topic not in self._recent and topic not in changed:  # otherwise there is a newer value
+                    self._change(topic, None)
+            await self._turns.begin(len(pairs))
+            await self.writer.room()
+        largest = dict(sizes.most_common(REPORTED_USERS_MAX))
+        self.count, self._usage = count, {**largest, "": sizes.total() - sum(largest.values())}
+
     async def find(self, request: pb.FindRetainedRequest) -> pb.FindRetainedResponse:
         """Serve `FindRetained`. Cancellation: atomic."""
+        if not request.queries:
+            return pb.FindRetainedResponse(users=self._usage.keys(), user_bytes=self._usage.values())
         if not await self.following.reach(offsets_of(request.ends), CATCH_UP_MS):
             raise CoordinatorLoadInProgress("the retained messages are behind the log")
         recent = self._sorted = self._sorted or sorted(self._recent.values())
@@ -167,11 +237,17 @@ class RetainedClient:
     ) -> None:
         self._environment, self._serve = environment, serve
 
-    async def pages(self, starts: Mapping[bytes, bytes], ends: Mapping[PartitionKey, int]) -> list[pb.RetainedPage]:
-        """Return a page for each of the first filters, from the topic that `starts` gives for it."""
-        queries = [pb.RetainedQuery(topic_filter=name, start=start) for name, start in starts.items()]
-        request = pb.FindRetainedRequest(queries=queries[:QUERIES_PER_REQUEST_MAX], ends=positions_of(ends))
+    async def pages(self, queries: Sequence[Query], ends: Mapping[PartitionKey, int]) -> list[pb.RetainedPage]:
+        """Return a page for each of the first queries."""
+        some = [pb.RetainedQuery(topic_filter=name, start=start) for name, start in queries[:QUERIES_PER_REQUEST_MAX]]
+        return list((await self._call(pb.FindRetainedRequest(queries=some, ends=positions_of(ends)))).pages)
 
+    async def usage(self) -> dict[str, int]:
+        """Return the stored bytes by user, or nothing if they are not known yet."""
+        response = await self._call(pb.FindRetainedRequest())
+        return dict(zip(response.users, response.user_bytes, strict=True))
+
+    async def _call(self, request: pb.FindRetainedRequest) -> pb.FindRetainedResponse:
         async def remote(channel: Any, timeout_ms: int) -> Any:
             stub: Any = mqtt_pb2_grpc.MqttShardServiceStub(channel)
             return await stub.FindRetained(request, timeout=timeout_ms / 1000)
@@ -183,23 +259,24 @@ class RetainedClient:
             policy=RETRY_POLICY,
             timeout_ms=REQUEST_TIMEOUT_MS,
         )
-        return list(response.pages)
+        return response
 
-    async def find_all(
-        self, topic_filters: Iterable[bytes], ends: Mapping[PartitionKey, int]
-    ) -> dict[bytes, dict[bytes, RetainedRecord]]:
-        """Return the messages for each filter, by topic. A filter that matches too much is left out."""
-        starts = dict.fromkeys(topic_filters, b"")
-        found: dict[bytes, dict[bytes, RetainedRecord]] = {topic_filter: {} for topic_filter in starts}
-        sizes = dict.fromkeys(starts, 0)
-        while starts:
-            for topic_filter, page in zip(list(starts), await self.pages(starts, ends), strict=False):
+    async def find_some(self, users: Mapping[Query, str], ends: Mapping[PartitionKey, int]) -> dict[Query, Found]:
+        """Return the first messages of as many queries as the budgets of their users allow."""
+        starts = {query: query[1] for query in users}
+        found: dict[Query, Found] = {}
+        sizes: Counter[str] = Counter()
+        while starts and sizes.total() < SEARCH_BYTES:
+            pages = await self.pages([(query[0], start) for query, start in starts.items()], ends)
+            for query, page in zip(list(starts), pages, strict=False):
+                messages = found[query].messages if query in found else {}
                 for topic, value in zip(page.topics, page.records, strict=True):
-                    found[topic_filter][topic] = decode_record(records.RETAINED, value)
-                    sizes[topic_filter] += len(value) + FOUND_OVERHEAD_BYTES
-                del starts[topic_filter]
-                if sizes[topic_filter] > FILTER_BYTES_MAX or (page.topics and sum(sizes.values()) > SEARCH_BYTES_MAX):
-                    del found[topic_filter], sizes[topic_filter]
-                elif page.HasField("resume_at"):
-                    starts[topic_filter] = page.resume_at
+                    messages[topic] = decode_record(records.RETAINED, value)
+                    sizes[users[query]] += OVERHEAD_BYTES + len(topic) + len(value)
+                del starts[query]
+                if page.HasField("resume_at"):
+                    starts[query] = page.resume_at
+                    sizes[users[query]] += PAGE_COST_BYTES
+                found[query] = Found(messages, starts.get(query))
+            starts = {query: start for query, start in starts.items() if sizes[users[query]] < USER_SEARCH_BYTES}
         return found

@@ -12,11 +12,13 @@ from logcluster.broker.mqtt.dispatching import Dispatching
 from logcluster.broker.mqtt.evictions import Evictions
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.forwarder import LineForwarder
+from logcluster.broker.mqtt.inbox_expiry import InboxExpiry
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.catalog.absences import Absences
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.budgets import Budgets
 from logcluster.core.mqtt.forwarding import Forwarding, Line
 from logcluster.core.mqtt.inbox import Inbox, InboxHost
 from logcluster.core.mqtt.session import Session
@@ -56,11 +58,27 @@ class SessionShard:
         self.environment = access.environment
         self.writer, self.journal, self.index = writer, writer.journal, writer.shard.index
         self._scope, self._clock = scope, access.environment.clock
-        self._host = InboxHost(
-            writer.journal, self._load_chunks, self._on_due, self._on_progress, gap=time_gap(self._clock)
+        pools = access.environment.pools
+        budgets = Budgets(
+            sessions=pools["mqtt_sessions"].account(),
+            qos2=pools["mqtt_qos2"].account(),
+            deliveries=pools["mqtt_deliveries"].account(),
+            queued=pools["mqtt_queued"].account(),
+            has_shares=pools.has_shares,
+            report=pools.report,
         )
-        forwarding = Forwarding(writer.journal, self._on_staged)
-        self.sessions = Sessions(self._host, forwarding, self._limits(), self._on_garbage, access.topics.reroute)
+        self._host = InboxHost(
+            writer.journal, self._load_chunks, self._on_due, self._on_progress, budgets, gap=time_gap(self._clock)
+        )
+        forwarding = Forwarding(writer.journal, budgets, self._on_staged)
+        self.sessions = Sessions(
+            self._host,
+            forwarding,
+            self._limits(),
+            self._on_garbage,
+            access.topics.reroute,
+            may_publish_will=access.environment.may_publish_will,
+        )
         self.dispatching = Dispatching(access, retained, writer, self.sessions)
         self.following = self.dispatching.following
         self.evictions = Evictions(access, self.sessions, scope)
@@ -86,6 +104,7 @@ class SessionShard:
             self.dispatching.subscribe,
             self._tick,
             self._watch_owners,
+            InboxExpiry(self.sessions, self.writer, self._clock).run,
         ):
             self.spawn(work)
         for line in self.sessions.forwarding.lines.values():
@@ -154,7 +173,15 @@ class SessionShard:
             chunks = [decode_record(key, value) for key, value in await self.writer.page(start, end)]
         if inbox.readers and (not chunks or chunks[0].first > sequence) and inbox.is_waiting_for(sequence):
             raise InvariantViolation("a chunk that is not in memory must be in the store", sequence=sequence)
-        inbox.loaded(chunks)
+        before = inbox.next
+        inbox.loaded(chunks, self._clock.now_ms())
+        self.environment.turns.spend(2 * (inbox.next - before))
+
+    def wake_starved(self, count: int) -> None:
+        """Try again to deliver from the inboxes that have waited longest for memory."""
+        for inbox in list(islice(self._host.starved, count)):
+            del self._host.starved[inbox]
+            self._on_due(inbox)
 
     def _on_progress(self) -> None:
         if not self._is_saving:
@@ -214,6 +241,7 @@ class SessionShard:
             self.sessions.set_gap(time_gap(clock))
             self.sessions.expire(clock.now_ms(), ITEMS_PER_TURN)
             self.dispatching.tick()
+            self.wake_starved(len(self._host.starved))
             self._log_drops()
             deadline_ms = self.sessions.next_deadline_ms
             await clock.sleep_ms(TICK_MS if deadline_ms is None else min(max(deadline_ms - clock.now_ms(), 0), TICK_MS))

@@ -14,13 +14,13 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final
 
-from logcluster.broker.mqtt.dispatching import Start
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_POLICY
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.core.mqtt.forwarding import Waiter
-from logcluster.core.mqtt.inbox import Reader
+from logcluster.core.mqtt.readers import Reader
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.session import Session, shared_subscription
+from logcluster.core.mqtt.subscribing import Start
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb, mqtt_pb2_grpc
@@ -41,21 +41,23 @@ class Shares:
         self._suspects: dict[str, None] = {}
         """The shared subscriptions whose members are being counted."""
 
-    def join(self, name: str, attach: Attach, respond: Waiter) -> None:
-        """Add a reader, and create the shared subscription if it does not exist."""
+    def join(self, name: str, user: str, attach: Attach, respond: Waiter) -> None:
+        """Add a reader, and create the shared subscription at the cost of `user` if it does not exist."""
         if (session := self._sessions.shared.get(name)) is not None and session.subscriptions:
             self._joined(attach, respond, session, [])
             return
 
         def create() -> Session | None:
             try:
-                return self._sessions.shared.get(name) or self._sessions.add_shared(name, self._now_ms())
+                return self._sessions.shared.get(name) or self._sessions.add_shared(name, user, self._now_ms())
             except MqttError as error:
                 respond(error)
                 return None
 
         done = partial(self._joined, attach, respond)
-        self._shard.dispatching.add(Start([shared_subscription(name)], create, done, respond, takes_retained=False))
+        self._shard.dispatching.add(
+            Start(user, [shared_subscription(name)], create, done, respond, takes_retained=False)
+        )
 
     def _joined(self, attach: Attach, respond: Waiter, session: Session, codes: list[int]) -> None:
         self._shard.journal.end()

@@ -218,18 +218,20 @@ class Access:
         """As `author_of`, but what an administrator defines, imports or restores belongs to the cluster."""
         return "" if self.may(caller, Operation.ALTER_CLUSTER) else self.author_of(caller)
 
-    def author_may(self, author: str, operation: Operation, name: str) -> bool:
+    def author_may(self, author: str, operation: Operation, name: str, client_id: str = "") -> bool:
         """Whether a stored author has a permission now. Raises `BrokerNotAvailable` if this node does not know yet."""
         if not author:
             return True
         caller, is_user = decode_author(author)
-        is_allowed = self.may(caller, operation, name)
+        is_allowed = self.may(caller._replace(client_id=client_id) if client_id else caller, operation, name)
         # A deleted user's ACLs remain.
         return self._authorizer.is_open or (is_allowed and (not is_user or self._authorizer.has_user(caller.principal)))
 
-    def author_denial(self, author: str, operation: Operation, name: str, write: str) -> LogClusterError | None:
+    def author_denial(
+        self, author: str, operation: Operation, name: str, write: str, client_id: str = ""
+    ) -> LogClusterError | None:
         """As `author_may`, but log a denial and return its error. `write` is what the author made, in words."""
-        if self.author_may(author, operation, name):
+        if self.author_may(author, operation, name, client_id):
             return None
         caller = decode_author(author).caller
         self.on_deferred_denial(caller, write, name)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,13 +16,14 @@ from logcluster.broker.mqtt.links import Links
 from logcluster.broker.mqtt.log_topics import LogTopics, Route
 from logcluster.broker.mqtt.ports import Outcome, Outgoing, Receiver
 from logcluster.broker.mqtt.publishing import FencedPublisher
+from logcluster.broker.mqtt.retained_usage import RetainedUsage
 from logcluster.broker.relay.carriers import LogPartition
 from logcluster.broker.relay.publishing import Publisher
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.metadata.standby_topics import check_writable
-from logcluster.core.mqtt.forwarding import message_size_bytes
+from logcluster.core.mqtt.budgets import SUBSCRIPTION_BYTES, check_room, message_bytes
 from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Publication, entry_topic, record_headers
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.core.mqtt.records import LogMessage
@@ -41,6 +43,14 @@ STAGED_BYTES_MAX: Final = 1024 * KIB
 BACKLOG_DELAY_MS: Final = 20
 FILTERS_PER_REQUEST: Final = 100
 SHARED_QOS_MAX: Final = 1
+SMALL_REQUEST_BYTES: Final = 4 * KIB
+SMALL_ALIASES_BYTES: Final = 2 * KIB
+"""Up to these sizes, a connection's filters and topic aliases are not charged to a pool."""
+
+
+def may_publish_will(access: Access, author: str, client_id: str, topic: bytes) -> bool:
+    """Authorize a will again when it is due, which can be long after CONNECT and on another broker."""
+    return access.author_denial(author, Operation.PUBLISH_MQTT, topic.decode(), "will", client_id) is None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +66,7 @@ class MqttRequests:
     access: Access
     quotas: Quotas
     storage: StorageQuotas
+    retained: RetainedUsage
     scope: TaskScope
 
     async def connect(self, caller: Caller, request: SessionRequest, receiver: Receiver) -> MqttSession:
@@ -77,8 +88,9 @@ class MqttRequests:
                 producer = await self.publisher.identity()
                 if may_have_waited or is_late():  # it would replace the session that its client has opened since
                     raise late_request()
-                attachment = SessionAttachment(self.links, client_id, request.receive_max)
-                is_present = await attachment.connect(caller.principal, request, will, producer)
+                attachment = SessionAttachment(self.links, client_id, caller.principal, request.receive_max)
+                author = "" if will is None else self.access.author_of(caller)
+                is_present = await attachment.connect(request, will, author, producer)
             if attachment.error is not None:
                 raise attachment.error
         except BaseException as error:
@@ -97,7 +109,7 @@ class MqttRequests:
         return MqttSession(self, caller, attachment, is_present=is_present, expiry_s=request.expiry_s)
 
     def _will(self, caller: Caller, publication: Publication) -> LogMessage:
-        return self.log_message(self.authorize(caller, publication).target, publication, caller.client_id.encode())
+        return self.log_message(self.authorize(caller, publication).target, publication, caller)
 
     def authorize(self, caller: Caller, publication: Publication) -> Route:
         """Return the route of a message that the caller may publish.
@@ -112,10 +124,12 @@ class MqttRequests:
             raise mqtt_error(error) from error
         if publication.properties is not None and len(publication.properties.user) > USER_PROPERTIES_MAX:
             raise MqttError(Reason.QUOTA_EXCEEDED, f"a message has at most {USER_PROPERTIES_MAX} user properties")
+        if publication.retain and publication.payload:
+            self.retained.check(caller.principal, len(publication.payload))
         return route
 
-    def log_message(self, target: LogPartition, publication: Publication, client_id: bytes) -> LogMessage:
-        headers = record_headers(publication, client_id)
+    def log_message(self, target: LogPartition, publication: Publication, caller: Caller) -> LogMessage:
+        headers = record_headers(publication, caller.client_id.encode(), caller.principal)
         return LogMessage(target.topic, target.partition, publication.topic, publication.payload, headers)
 
     def on_topics_changed(self) -> None:
@@ -133,8 +147,8 @@ class MqttSession:
     """Implements `ClientSession`."""
 
     __slots__ = (
-        "_attachment", "_caller", "_client_id", "_congested", "_delivery_timer", "_publish_at_ms", "_requests",
-        "expiry_s", "is_present",
+        "_alias_bytes", "_attachment", "_caller", "_client_id", "_congested", "_delivery_timer", "_pool",
+        "_publish_at_ms", "_requests", "expiry_s", "is_present",
     )  # fmt: skip
 
     def __init__(
@@ -144,13 +158,37 @@ class MqttSession:
         self._requests, self._caller, self._attachment = requests, caller, attachment
         self._client_id = caller.client_id.encode()
         self._congested: LogPartition | None = None
-        self._publish_at_ms = 0
+        self._pool = requests.environment.pools["mqtt_requests"]
+        self._publish_at_ms = self._alias_bytes = 0
         self._delivery_timer: asyncio.TimerHandle | None = None
         for topic_filter in list(attachment.members):
             self._check_membership(topic_filter)
         # The caller's debt carries over, so that reconnecting does not escape a quota.
         self._published(0)
         self._delivered(0)
+
+    # Limits
+
+    def report_limit(self, limit: str) -> None:
+        self._requests.environment.pools.report(limit, self._caller.principal)
+
+    def add_alias_bytes(self, size_bytes: int) -> None:
+        total_bytes, pool = self._alias_bytes + size_bytes, self._requests.environment.pools["mqtt_sessions"]
+        charged_bytes = max(total_bytes, SMALL_ALIASES_BYTES) - max(self._alias_bytes, SMALL_ALIASES_BYTES)
+        check_room(pool, self._caller.principal, charged_bytes)
+        pool.add(self._caller.principal, charged_bytes)
+        self._alias_bytes = total_bytes
+
+    @contextmanager
+    def _holding(self, topic_filters: Iterable[bytes]) -> Iterator[None]:
+        """Charge for a request. A refusal closes the connection, because clients do not repeat a failed SUBSCRIBE."""
+        size_bytes = max(sum(SUBSCRIPTION_BYTES + 2 * len(one) for one in topic_filters) - SMALL_REQUEST_BYTES, 0)
+        check_room(self._pool, self._caller.principal, size_bytes)
+        self._pool.add(self._caller.principal, size_bytes)
+        try:
+            yield
+        finally:
+            self._pool.add(self._caller.principal, -size_bytes)
 
     # Publishing
 
@@ -173,10 +211,10 @@ class MqttSession:
                 check_writable(requests.environment.metadata.image.topic_by_name(target.topic))
             except LogClusterError as error:
                 raise mqtt_error(error) from error
-            staged = requests.log_message(target, publication, self._client_id)
-            return self._attachment.publish(packet_id, staged, message_size_bytes(staged))
+            staged = requests.log_message(target, publication, self._caller)
+            return self._attachment.publish(packet_id, staged, message_bytes(staged), self._pool)
         publisher = requests.publisher
-        headers = record_headers(publication, self._client_id)
+        headers = record_headers(publication, self._client_id, self._caller.principal)
         message = Message(publication.topic, publication.payload, headers)
         outcome = publisher.publish(self._attachment, target, message, self._caller.principal)
         if publisher.is_congested(self._attachment, target):
@@ -194,8 +232,10 @@ class MqttSession:
         if wait_ms := self._requests.quotas.produced(self._caller, size_bytes):
             self._publish_at_ms = self._requests.environment.clock.monotonic_ms() + wait_ms
 
-    def publish_delay_ms(self) -> int:
+    def publish_delay_ms(self, *, is_exactly_once: bool = False) -> int:
         requests = self._requests
+        if is_exactly_once and self._has_qos2_backlog():
+            return BACKLOG_DELAY_MS
         if self._publish_at_ms:
             if (wait_ms := self._publish_at_ms - requests.environment.clock.monotonic_ms()) > 0:
                 return wait_ms
@@ -208,12 +248,27 @@ class MqttSession:
             BACKLOG_DELAY_MS if requests.topics.is_creating or self._attachment.staged_bytes >= STAGED_BYTES_MAX else 0
         )
 
+    def _has_qos2_backlog(self) -> bool:
+        """QoS 2 messages can wait, so they leave half of the user's share to its subscriptions."""
+        pool, user = self._pool, self._caller.principal
+        return not pool.fits(user, pool.bytes_max // 4 if pool.held_by(user) else 1)
+
     def release(self, packet_id: int) -> Outcome:
         return self._attachment.release(packet_id)
 
     # Subscribing
 
+    @property
+    def delivers_early(self) -> bool:
+        return self._attachment.delivers_early
+
     async def subscribe(self, subscriptions: Sequence[Subscription]) -> list[int | MqttError]:
+        with self._holding(one.topic_filter for one in subscriptions):
+            results = await self._subscribe(subscriptions)
+        self._attachment.delivers_early = False
+        return results
+
+    async def _subscribe(self, subscriptions: Sequence[Subscription]) -> list[int | MqttError]:
         results: list[int | MqttError] = []
         for start in range(0, len(subscriptions), FILTERS_PER_REQUEST):
             checked = [self._checked(one) for one in subscriptions[start : start + FILTERS_PER_REQUEST]]
@@ -233,6 +288,8 @@ class MqttSession:
         try:
             is_shared = self._authorize_filter(subscription.topic_filter)
         except (MqttError, LogClusterError) as error:
+            if isinstance(error, MqttError) and error.limit is not None:
+                self.report_limit(error.limit)
             return mqtt_error(error)
         return subscription._replace(qos=min(subscription.qos, SHARED_QOS_MAX)) if is_shared else subscription
 
@@ -258,16 +315,20 @@ class MqttSession:
     async def _finish(self, subscription: Subscription, code: int) -> int | MqttError:
         if code == Reason.QUOTA_EXCEEDED:
             return MqttError(
-                Reason.QUOTA_EXCEEDED, "too many subscriptions, or the filter matches too many retained messages"
+                Reason.QUOTA_EXCEEDED, "the session or its user has reached a limit; see `limit_reached` in the log"
             )
         if subscription.topic_filter.startswith(SHARE_ID_PREFIX.encode()) and self._attachment.receiver is not None:
             error = await asyncio.shield(self._attachment.join(subscription).joined)
             if error is not None:
-                await self.unsubscribe([subscription.topic_filter])
+                await self._unsubscribe([subscription.topic_filter])
                 return error
         return code
 
     async def unsubscribe(self, topic_filters: Sequence[bytes]) -> list[int]:
+        with self._holding(topic_filters):
+            return await self._unsubscribe(topic_filters)
+
+    async def _unsubscribe(self, topic_filters: Sequence[bytes]) -> list[int]:
         attachment = self._attachment
         codes: list[int] = []
         for start in range(0, len(topic_filters), FILTERS_PER_REQUEST):
@@ -324,6 +385,7 @@ class MqttSession:
         self, *, publishes_will: bool, expiry_s: int | None = None, is_settled: bool = True, is_outage: bool = False
     ) -> None:
         self._attachment.is_in_doubt |= not is_settled
+        self.add_alias_bytes(-self._alias_bytes)
         if self._delivery_timer is not None:
             self._delivery_timer.cancel()
         if expiry_s is not None:

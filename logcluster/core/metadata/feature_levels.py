@@ -87,6 +87,8 @@ MQTT_FENCING_LEVEL: Final = 4
 """From here on a session shard stores the producer epoch of each connection; older brokers cannot read that."""
 MQTT_MAPS_LEVEL: Final = 4
 """From here on an MQTT shard stores the topic maps by which it reads; older brokers cannot read that."""
+MQTT_OWNERS_LEVEL: Final = 4
+"""From here on retained messages are stored with their users; older brokers cannot read that."""
 MQTT_ROLLBACK_LEVEL: Final = 4
 """From here on an MQTT shard stores a checksum with each packet ID; older brokers cannot read that."""
 MQTT_RETENTION_LEVEL: Final = 4

@@ -11,8 +11,9 @@ from functools import partial
 from typing import Final
 
 from logcluster.core.mqtt.cursors import Block, Cursors
-from logcluster.core.mqtt.inbox import DIRECT, WINDOW_BYTES, Delivery, Inbox, Reader
+from logcluster.core.mqtt.inbox import DIRECT, Inbox
 from logcluster.core.mqtt.messages import Message, make_entry
+from logcluster.core.mqtt.readers import DIRECT_REPORT_BYTES, WINDOW_BYTES, Delivery, Reader, may_read_ahead
 from logcluster.core.mqtt.session import Session, Target, merge
 from logcluster.core.mqtt.sessions import Sessions
 from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX
@@ -37,6 +38,7 @@ class Dispatcher:
         self._sessions = sessions
         self._cursors = cursors
         self._journal = sessions.host.journal
+        self._memory = sessions.host.budgets.deliveries
         self._touched: dict[Inbox, None] = {}
         self._direct: dict[Reader, list[Delivery]] = {}
         self._cost = 0
@@ -64,7 +66,7 @@ class Dispatcher:
             targets = cached.get(name)
             if targets is None:
                 self._cost += LOOKUP_BYTES
-                targets = index.targets(name) if 0 < len(name) <= TOPIC_BYTES_MAX else []
+                targets = index.targets(name) if 0 < len(name) <= TOPIC_BYTES_MAX else ()
             if served_through:
                 if record.offset == start:
                     targets = targets[bisect_right(targets, served_through, key=lambda target: target.session.id) :]
@@ -79,7 +81,7 @@ class Dispatcher:
         cursors.pass_block(block)
         return True
 
-    def _copy(self, message: Message, targets: list[Target]) -> int:
+    def _copy(self, message: Message, targets: tuple[Target, ...]) -> int:
         """Return the ID of the last session that was served if the step is full before the end, or else 0."""
         plain: list[bytes | None] = [None, None, None]
         last_id = 0
@@ -110,8 +112,14 @@ class Dispatcher:
         inbox, reader = session.inbox, session.reader
         if inbox is not None and reader in inbox.readers and not inbox.has_backlog:
             assert reader is not None
-            if reader.direct_bytes < WINDOW_BYTES:
+            is_free = reader.direct_bytes % DIRECT_REPORT_BYTES + len(entry) < DIRECT_REPORT_BYTES
+            if reader.direct_bytes < WINDOW_BYTES and (
+                is_free or may_read_ahead(self._memory, reader.user, len(entry))
+            ):
                 reader.direct_bytes += len(entry)
+                reader.direct_count += 1
+                if not is_free:
+                    reader.charge(self._memory)
                 self._direct.setdefault(reader, []).append((DIRECT, False, entry))
                 return
         if session.record.owner is not None or (inbox is not None and inbox.readers):
@@ -120,9 +128,13 @@ class Dispatcher:
     def enqueue(self, session: Session, entry: bytes) -> None:
         """Add an entry to a session's inbox, or drop it if that is full."""
         inbox, limits = session.inbox or self._sessions.inbox_of(session), self._sessions.limits
-        if inbox.size_bytes >= limits.queued_bytes_max or inbox.count >= limits.queued_messages_max:
+        if (
+            inbox.size_bytes >= limits.queued_bytes_max
+            or inbox.count - inbox.purged_count >= limits.queued_messages_max
+        ):
             self._cost += MATCH_BYTES
-            inbox.note_dropped()
+            is_by_size = inbox.size_bytes >= limits.queued_bytes_max
+            inbox.note_dropped("mqtt.queued_bytes_max" if is_by_size else "mqtt.queued_messages_max")
             return
         if inbox not in self._touched:
             self._touched[inbox] = None

@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.budgets import Budgets, message_bytes
 from logcluster.core.mqtt.journal import Effect, Journal
 from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.records import LineRecord, LogMessage, StagedRecord
@@ -34,12 +35,13 @@ def message_size_bytes(message: LogMessage) -> int:
 class Staged:
     """A message on its way to the log, and who waits for it."""
 
-    __slots__ = ("number", "record", "size_bytes", "waiters")
+    __slots__ = ("memory_bytes", "number", "record", "size_bytes", "user", "waiters")
 
-    def __init__(self, number: int, record: StagedRecord) -> None:
+    def __init__(self, number: int, record: StagedRecord, user: str) -> None:
         self.number = number
         self.record = record
         self.size_bytes = message_size_bytes(record.message)
+        self.user, self.memory_bytes = user, message_bytes(record.message)
         self.waiters: list[Waiter] = []
 
 
@@ -67,27 +69,34 @@ class Forwarding:
         newest: the last staged message of each client in each line that has one.
     """
 
-    def __init__(self, journal: Journal, on_staged: Callable[[Line], None]) -> None:
+    def __init__(self, journal: Journal, budgets: Budgets, on_staged: Callable[[Line], None]) -> None:
         self.lines: dict[tuple[str, int], Line] = {}
         self.newest: dict[str, dict[Line, Staged]] = {}
         self.size_bytes = 0
         self._journal = journal
+        self._budgets = budgets
         self._on_staged = on_staged
         self._last_number = 0
 
     def restore_line(self, record: LineRecord) -> None:
         self.lines[record.topic, record.partition] = Line(record)
 
-    def restore(self, number: int, record: StagedRecord) -> Staged:
+    def restore(self, number: int, record: StagedRecord, user: str) -> Staged:
         """Add a stored message. Messages are restored in order, after the lines."""
         name = record.message.topic, record.message.partition
         if name not in self.lines:
             self.restore_line(LineRecord(*name))
-        staged = self.newest.setdefault(record.client_id, {})[self.lines[name]] = Staged(number, record)
+        staged = self.newest.setdefault(record.client_id, {})[self.lines[name]] = Staged(number, record, user)
         self.lines[name].staged.append(staged)
-        self.size_bytes += staged.size_bytes
+        self._charge(staged, 1)
         self._last_number = number
         return staged
+
+    def _charge(self, staged: Staged, sign: int) -> None:
+        """A will cannot be refused any more, so it stays in the pool that admitted it."""
+        account = self._budgets.qos2 if staged.record.packet_id else self._budgets.sessions
+        account.add(staged.user, sign * staged.memory_bytes)
+        self.size_bytes += sign * staged.size_bytes
 
     def discard(self) -> None:
         """Free the messages when the leadership has ended."""
@@ -96,8 +105,8 @@ class Forwarding:
             while line.staged:
                 line.staged.pop().waiters.clear()
 
-    def stage(self, record: StagedRecord) -> Staged:
-        staged = self.restore(self._last_number + 1, record)
+    def stage(self, record: StagedRecord, user: str) -> Staged:
+        staged = self.restore(self._last_number + 1, record, user)
         self._journal.put(records.numbered_key(records.STAGED, staged.number), record)
         line = self.lines[record.message.topic, record.message.partition]
         if len(line.staged) == 1:
@@ -133,7 +142,7 @@ class Forwarding:
         finished = [line.staged.popleft() for _ in range(record.sealed_count)]
         for staged in finished:
             self._journal.delete(records.numbered_key(records.STAGED, staged.number))
-            self.size_bytes -= staged.size_bytes
+            self._charge(staged, -1)
             if (newest := self.newest[staged.record.client_id])[line] is staged:
                 del newest[line]
                 if not newest:

@@ -2,7 +2,7 @@
 
 Entries are numbered, and stored in chunks. An entry is delivered only after it is committed, and a session's packet IDs
 follow from the numbers, so a delivery needs no write of its own. A chunk leaves memory once the store has it, unless it
-is being read.
+is being read and its user has room for it.
 """
 
 from __future__ import annotations
@@ -13,52 +13,40 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
-from typing import Final, Protocol, TypeAlias
+from typing import Final, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.budgets import Budgets
+from logcluster.core.mqtt.filter_tree import shrink
 from logcluster.core.mqtt.journal import Journal
-from logcluster.core.mqtt.messages import entry_qos, is_expired
-from logcluster.core.mqtt.reasons import MqttError
+from logcluster.core.mqtt.messages import NEVER_MS, PURGED_ENTRY, entry_expiry_ms, entry_qos, is_expired
+from logcluster.core.mqtt.readers import (
+    FREE_BYTES,
+    FULL,
+    WINDOW_BYTES,
+    Allowance,
+    Delivery,
+    Reader,
+    allowance,
+    may_read_ahead,
+)
 from logcluster.core.mqtt.records import ChunkRecord, InboxRecord
 from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
-
-Delivery: TypeAlias = tuple[int, bool, bytes | None]
-"""A sequence number or `DIRECT`, whether an earlier connection may have had it, and the entry; None means PUBREL."""
 
 DIRECT: Final = -1
 """Marks a QoS 0 message that has bypassed the inbox."""
 PACKET_IDS: Final = 32_768
 """A session's packet ID is its sequence number modulo this, plus 1. Higher IDs are for shared subscriptions."""
 CHUNK_BYTES: Final = 64 * KIB
-WINDOW_BYTES: Final = 256 * KIB
-"""A reader gets no more entries while it has this many unfinished bytes. The same applies to its direct messages."""
-WINDOW_MAX: Final = 1_000
+CACHED_CHUNK_BYTES: Final = 250
+CACHED_ENTRY_BYTES: Final = 48
+RETURNED_BYTES: Final = 100
 EXPIRED_PER_CALL_MAX: Final = 2_000
 
+_Turn: TypeAlias = tuple[Reader, list[Delivery], Allowance]
 _END: Final = attrgetter("end")
-
-
-class Channel(Protocol):
-    """The link to a listener."""
-
-    def deliver(self, handle: int, deliveries: list[Delivery]) -> None: ...
-
-    def end(self, handle: int, error: MqttError) -> None:
-        """Tell the listener to close a connection."""
-
-
-class Reader:
-    """A connection that reads an inbox. `count` and `size_bytes` are those of its unfinished entries."""
-
-    __slots__ = ("channel", "count", "direct_bytes", "handle", "size_bytes", "window")
-
-    def __init__(self, channel: Channel, handle: int, window: int) -> None:
-        self.channel = channel
-        self.handle = handle
-        self.window = min(window, WINDOW_MAX)
-        self.count = self.size_bytes = self.direct_bytes = 0
 
 
 @dataclass(slots=True)
@@ -69,6 +57,8 @@ class InboxHost:
         load: asks for the chunks from a sequence number on to be read and passed to `Inbox.loaded`.
         on_due: asks for `Inbox.deliver` to be called soon.
         on_progress: asks for the inboxes in `unsaved` to be saved soon.
+        starved: the inboxes whose next entry waits for memory. The shard calls `Inbox.deliver` again.
+        expiring: when each inbox may next have an expired entry in the store.
         dropped: the messages that no client will receive, by cause.
         queued_count, queued_bytes: the totals of all inboxes.
         gap: see `Sessions.set_gap`.
@@ -78,15 +68,32 @@ class InboxHost:
     load: Callable[[Inbox, int], None]
     on_due: Callable[[Inbox], None]
     on_progress: Callable[[], None]
+    budgets: Budgets
     unsaved: dict[Inbox, None] = field(default_factory=dict)
+    starved: dict[Inbox, None] = field(default_factory=dict)
+    expiring: dict[Inbox, int] = field(default_factory=dict)
     dropped: Counter[str] = field(default_factory=Counter)
     queued_count: int = 0
     queued_bytes: int = 0
     gap: range = NO_GAP
 
+    def discard(self) -> None:
+        """Free the inboxes when the leadership has ended."""
+        self.unsaved, self.starved, self.expiring = {}, {}, {}
+        self.budgets.close()
+
+
+@dataclass(slots=True)
+class _Purge:
+    purged_count: int = 0
+    has_rewritten: bool = False
+    delays_reader: bool = False
+
 
 class _Chunk:
-    __slots__ = ("end", "entries", "first", "is_stored", "unfinished_count")
+    """After an eviction, `entries` is empty, and `sizes` has those of the entries that readers hold."""
+
+    __slots__ = ("cached_bytes", "end", "entries", "first", "is_stored", "sizes", "unfinished_count")
 
     def __init__(self, first: int, entries: list[bytes]) -> None:
         self.first = first
@@ -94,6 +101,8 @@ class _Chunk:
         self.entries = entries
         self.unfinished_count = len(entries)
         self.is_stored = False
+        self.cached_bytes = 0
+        self.sizes: dict[int, int] | None = None
 
 
 class Inbox:
@@ -107,16 +116,18 @@ class Inbox:
         repeat_end: earlier connections may have received the entries below this number.
         sent_end: the present connection may have received the entries below this number from an earlier leader.
         size_bytes: of all entries that are not finished.
+        purged_count: how many of them are known to be `PURGED_ENTRY`.
     """
 
     __slots__ = (
-        "_added", "_chunks", "_committed", "_emptied", "_host", "_is_loading", "_is_shared", "_releasing", "_returned",
-        "_stored_floor", "dropped_count", "next", "readers", "released", "repeat_end", "sent_end", "session_id",
-        "size_bytes", "tail", "unfinished",
+        "_added", "_cached_bytes", "_chunks", "_committed", "_emptied", "_host", "_is_loading", "_is_shared", "_purge",
+        "_queued_bytes", "_releasing", "_returned", "_returned_bytes", "_stored_floor", "_wanted_bytes",
+        "dropped_count", "next", "purged_count", "readers", "released", "repeat_end", "sent_end", "session_id",
+        "size_bytes", "tail", "unfinished", "user",
     )  # fmt: skip
 
-    def __init__(self, host: InboxHost, session_id: int, record: InboxRecord, *, is_shared: bool) -> None:
-        self.session_id = session_id
+    def __init__(self, host: InboxHost, session_id: int, record: InboxRecord, user: str, *, is_shared: bool) -> None:
+        self.session_id, self.user = session_id, user
         self.tail = self._committed = record.tail
         self.next = record.next
         self.unfinished: dict[int, Reader | None] = dict.fromkeys(record.unfinished)
@@ -137,8 +148,15 @@ class Inbox:
         self._emptied: list[int] = []
         """The ends of the finished chunks that are still stored."""
         self._releasing: list[tuple[Reader, int]] = []
+        self._purge: _Purge | None = None
+        self._cached_bytes = self._queued_bytes = self._returned_bytes = self.purged_count = 0
+        self._wanted_bytes = 0
+        """The size of the next entry if it was too large, so that waiting for memory does not read it again."""
         host.queued_count += self.count
         host.queued_bytes += self.size_bytes
+        if self.count:
+            host.expiring[self] = 0
+            self._charge(self.size_bytes, len(self._returned))
 
     @property
     def count(self) -> int:
@@ -148,6 +166,44 @@ class Inbox:
     @property
     def has_backlog(self) -> bool:
         return self.next < self.tail or bool(self._returned)
+
+    # Memory
+
+    def _charge(self, size_bytes: int, returned_count: int) -> None:
+        budgets = self._host.budgets
+        if (queued_bytes := size_bytes & -FREE_BYTES) != self._queued_bytes:
+            budgets.queued.add(self.user, queued_bytes - self._queued_bytes)
+            self._queued_bytes = queued_bytes
+        if (returned_bytes := returned_count * RETURNED_BYTES) != self._returned_bytes:
+            budgets.sessions.add(self.user, returned_bytes - self._returned_bytes)
+            self._returned_bytes = returned_bytes
+
+    def transfer(self, user: str) -> None:
+        """Charge another user. The inbox must have no reader."""
+        self._charge(0, 0)
+        self.user = user
+        self._charge(self.size_bytes, len(self._returned))
+
+    def _cache(self, chunk: _Chunk) -> None:
+        """Charge for a stored chunk that is in memory. The journal's own limits cover the others."""
+        chunk.cached_bytes = CACHED_CHUNK_BYTES + CACHED_ENTRY_BYTES * len(chunk.entries) + sum(map(len, chunk.entries))
+        self._cached_bytes += chunk.cached_bytes
+        self._host.budgets.deliveries.add(self.user, chunk.cached_bytes)
+
+    def _uncache(self, chunk: _Chunk) -> None:
+        self._host.budgets.deliveries.add(self.user, -chunk.cached_bytes)
+        self._cached_bytes -= chunk.cached_bytes
+        chunk.cached_bytes = 0
+
+    def _evict(self) -> None:
+        """Free the entries that can be read from the store again."""
+        for chunk in self._chunks:
+            if chunk.is_stored and chunk.entries:
+                self._uncache(chunk)
+                delivered = zip(range(chunk.first, self.next), chunk.entries, strict=False)
+                chunk.sizes = {number: len(entry) for number, entry in delivered if self.unfinished.get(number)}
+                chunk.entries = []
+        self._chunks = [chunk for chunk in self._chunks if chunk.entries or (chunk.sizes and self.readers)]
 
     # Writing
 
@@ -166,6 +222,8 @@ class Inbox:
         for end in self._emptied:
             journal.delete(records.chunk_key(self.session_id, end - 1))
         self._emptied.clear()
+        if self.size_bytes >= FREE_BYTES or self._queued_bytes or self._returned or self._returned_bytes:
+            self._charge(self.size_bytes, len(self._returned))
         unfinished = tuple(self.unfinished)
         progress = InboxRecord(
             self.tail, self.next, unfinished, tuple(self.released), self.repeat_end, self.size_bytes, self.dropped_count
@@ -198,8 +256,15 @@ class Inbox:
 
     def _on_stored(self, chunk: _Chunk) -> None:
         chunk.is_stored = True
-        if chunk.unfinished_count and (not self.readers or chunk.first > self.next) and chunk in self._chunks:
+        if not chunk.unfinished_count or chunk not in self._chunks:
+            return
+        self._note_expiry(min(map(entry_expiry_ms, chunk.entries)))
+        if not self.readers or chunk.first > self.next:
             self._chunks.remove(chunk)
+            return
+        self._cache(chunk)
+        if not may_read_ahead(self._host.budgets.deliveries, self.user):
+            self._evict()
 
     def _note_progress(self) -> None:
         if self not in self._host.unsaved:
@@ -209,7 +274,13 @@ class Inbox:
     def discard(self) -> bool:
         """Delete the inbox. Return True if it has chunks, which the caller must mark as garbage."""
         host = self._host
-        host.unsaved.pop(self, None)
+        for inboxes in (host.unsaved, host.starved, host.expiring):
+            inboxes.pop(self, None)
+        self._purge = None
+        self._charge(0, 0)
+        self._evict()
+        for reader in self.readers:
+            reader.release(host.budgets.deliveries)
         host.queued_count -= self.count
         host.queued_bytes -= self.size_bytes
         for end in self._emptied:
@@ -220,8 +291,9 @@ class Inbox:
         self._chunks.clear()
         return self.count > 0
 
-    def note_dropped(self) -> None:
+    def note_dropped(self, limit: str) -> None:
         """Count a message for which there was no room."""
+        self._host.budgets.report(limit, self.user)
         self.dropped_count += 1
         self._host.dropped["queue_full"] += 1
         self._note_progress()
@@ -239,6 +311,8 @@ class Inbox:
         if reader not in self.readers:
             return
         self.readers.remove(reader)
+        reader.release(self._host.budgets.deliveries)
+        self._wanted_bytes = 0
         if self._releasing:
             self.save()
         if reader.count:
@@ -247,24 +321,42 @@ class Inbox:
                     self.unfinished[sequence] = None
                     self._returned.append(sequence)
             self._returned.sort(reverse=True)
+            self._charge(self.size_bytes, len(self._returned))
         if not self.readers:
-            self._chunks = [chunk for chunk in self._chunks if not chunk.is_stored]
+            self._evict()
+            shrink(self.unfinished)
+            shrink(self.released)
         elif self._returned:
             self._host.on_due(self)
 
     def deliver(self, wall_ms: int) -> None:
         """Give the readers what they have room for, in turns."""
-        turns: list[tuple[Reader, list[Delivery]]] = [(reader, []) for reader in self.readers]
-        ready, index, expired_count = list(turns), 0, 0
+        budgets, is_light = self._host.budgets, self.size_bytes < FREE_BYTES
+        turns: list[_Turn] = [(one, [], FULL if is_light else allowance(budgets, one.user)) for one in self.readers]
+        self._fill(list(turns), wall_ms)
+        for reader, deliveries, _ in turns:
+            if deliveries:
+                reader.channel.deliver(reader.handle, deliveries)
+                reader.charge(budgets.deliveries)
+        if self._cached_bytes and not may_read_ahead(budgets.deliveries, self.user):
+            self._evict()
+
+    def _fill(self, ready: list[_Turn], wall_ms: int) -> None:
+        index = expired_count = 0
         while ready and (sequence := self._due()) is not None:
             index %= len(ready)
-            reader, deliveries = ready[index]
-            if reader.count >= reader.window or reader.size_bytes >= WINDOW_BYTES:
+            reader, deliveries, allowed = ready[index]
+            if (
+                reader.count >= reader.window
+                or reader.size_bytes >= WINDOW_BYTES
+                or (allowed is not FULL and not self._is_allowed(sequence, reader, allowed))
+            ):
                 del ready[index]
                 continue
-            if (chunk := self._find(sequence)) is None:
+            if (chunk := self._find(sequence)) is None or not chunk.entries:
                 self._load(sequence)
                 break
+            self._wanted_bytes = 0
             delivery = self._take(sequence, chunk, reader, wall_ms)
             if delivery is not None:
                 deliveries.append(delivery)
@@ -272,12 +364,21 @@ class Inbox:
             elif (expired_count := expired_count + 1) >= EXPIRED_PER_CALL_MAX:
                 self._host.on_due(self)
                 break
-        for reader, deliveries in turns:
-            if deliveries:
-                reader.channel.deliver(reader.handle, deliveries)
         if len(ready) > 1:  # the next call continues the turn
             first = self.readers.index(ready[index % len(ready)][0])
             self.readers = self.readers[first:] + self.readers[:first]
+
+    def _is_allowed(self, sequence: int, reader: Reader, allowed: Allowance) -> bool:
+        if reader.count >= allowed.window or reader.size_bytes >= allowed.size_bytes:
+            return False
+        if (chunk := self._find(sequence)) is not None and chunk.entries:
+            self._wanted_bytes = len(chunk.entries[sequence - chunk.first])
+        if self._wanted_bytes <= allowed.entry_bytes:
+            return True
+        if self not in self._host.starved:
+            self._host.starved[self] = None
+            self._host.budgets.report(self._host.budgets.deliveries.pool.limit, reader.user)
+        return False
 
     def _due(self) -> int | None:
         if self._returned:
@@ -297,11 +398,8 @@ class Inbox:
         reader.count += 1
         reader.size_bytes += len(entry)
         is_repeat = sequence < self.repeat_end or (self._is_shared and not is_new)
-        # A client that may hold a QoS 2 packet ID must get its PUBREL, or it would ignore the next use of that ID.
-        if is_expired(entry, wall_ms, self._host.gap) and (
-            entry_qos(entry) < 2 or (is_new and sequence >= self.sent_end and not is_repeat)
-        ):
-            self._host.dropped["expired"] += 1
+        if is_expired(entry, wall_ms, self._host.gap) and self._may_expire(sequence, entry, is_new=is_new):
+            self._count_expired(entry)
             self._finish(sequence, chunk, reader)
             self._note_progress()
             return None
@@ -312,7 +410,9 @@ class Inbox:
         return self._chunks[index] if index < len(self._chunks) and self._chunks[index].first <= sequence else None
 
     def _load(self, sequence: int) -> None:
-        if not self._is_loading:
+        if self._purge is not None:
+            self._purge.delays_reader = True
+        elif not self._is_loading:
             probe("mqtt.inbox.read_from_store")
             self._is_loading = True
             self._host.load(self, sequence)
@@ -321,20 +421,30 @@ class Inbox:
         """Whether an entry is neither finished nor in memory."""
         return (sequence >= self.next or sequence in self.unfinished) and self._find(sequence) is None
 
-    def loaded(self, chunks: Iterable[ChunkRecord]) -> None:
-        """Take the chunks that `InboxHost.load` has read."""
+    def loaded(self, chunks: Iterable[ChunkRecord], wall_ms: int) -> None:
+        """Take the chunks that `InboxHost.load` has read, and deliver from them before they can be evicted."""
         self._is_loading = False
         if not self.readers:
             return
+        added = []
         for first, entries in chunks:
-            if self._find(first) is None:
+            if (chunk := self._find(first)) is None:
                 chunk = _Chunk(first, entries)
                 chunk.is_stored = True
                 delivered = range(first, min(chunk.end, self.next))
                 chunk.unfinished_count -= sum(sequence not in self.unfinished for sequence in delivered)
                 if chunk.unfinished_count:
                     insort(self._chunks, chunk, key=_END)
-        self._host.on_due(self)
+                    added.append(chunk)
+            elif not chunk.entries:
+                chunk.entries, chunk.sizes = entries, None
+                added.append(chunk)
+        self.deliver(wall_ms)  # before the charge, or a large entry would wait for the memory that it takes itself
+        for chunk in added:
+            if chunk.unfinished_count and chunk.entries:
+                self._cache(chunk)
+        if not may_read_ahead(self._host.budgets.deliveries, self.user):
+            self._evict()
 
     def settle(self, reader: Reader, received: Iterable[int], finished: Iterable[int]) -> None:
         """Handle a reader's PUBRECs and its finished entries. Numbers that it does not hold are ignored."""
@@ -350,6 +460,8 @@ class Inbox:
                     chunk = self._find(sequence)
                     assert chunk is not None, "a chunk stays in memory while a reader holds one of its entries"
                 self._finish(sequence, chunk, reader)
+        if reader.charged_bytes:
+            reader.charge(self._host.budgets.deliveries)
         if self._releasing:
             self.save()
             self._host.journal.end()
@@ -359,8 +471,11 @@ class Inbox:
             self._host.on_due(self)
 
     def _finish(self, sequence: int, chunk: _Chunk, reader: Reader) -> None:
-        size_bytes = len(chunk.entries[sequence - chunk.first])
-        chunk.entries[sequence - chunk.first] = b""
+        if chunk.sizes is None:
+            size_bytes = len(chunk.entries[sequence - chunk.first])
+            chunk.entries[sequence - chunk.first] = b""
+        else:
+            size_bytes = chunk.sizes.pop(sequence)
         del self.unfinished[sequence]
         if self.released:
             self.released.pop(sequence, None)
@@ -373,3 +488,102 @@ class Inbox:
         if not chunk.unfinished_count:
             self._chunks.remove(chunk)
             self._emptied.append(chunk.end)
+            if chunk.cached_bytes:
+                self._uncache(chunk)
+
+    # Expiry
+
+    def _may_expire(self, sequence: int, entry: bytes, *, is_new: bool) -> bool:
+        # A client that may hold a QoS 2 packet ID must get its PUBREL, or it would ignore the next use of that ID.
+        return entry_qos(entry) < 2 or (is_new and sequence >= self.sent_end and sequence >= self.repeat_end)
+
+    def _count_expired(self, entry: bytes) -> None:
+        if entry != PURGED_ENTRY:
+            self._host.dropped["expired"] += 1
+        elif self.purged_count:
+            self.purged_count -= 1
+
+    def _note_expiry(self, due_ms: int) -> None:
+        if due_ms < self._host.expiring.get(self, NEVER_MS):
+            self._host.expiring[self] = due_ms
+
+    def begin_purge(self) -> bool:
+        """Return whether a pass over the stored chunks may begin. Nothing is loaded until it has ended."""
+        if self._is_loading or self._purge is not None or self._host.expiring.pop(self, None) is None:
+            return False
+        self._purge = _Purge()
+        self._evict()
+        return True
+
+    @property
+    def may_purge(self) -> bool:
+        """False once the inbox is deleted, or a reader waits for the store."""
+        return self._purge is not None and not self._purge.delays_reader
+
+    def purge(self, chunks: Iterable[ChunkRecord], wall_ms: int) -> None:
+        """Delete the expired entries of the next stored chunks. This is one operation of the journal."""
+        assert self._purge is not None
+        count, size_bytes = self.count, self.size_bytes
+        for chunk in chunks:
+            if self._find(chunk.first) is None:
+                self._purge_chunk(chunk, self._purge, wall_ms)
+            else:
+                self._note_expiry(min(map(entry_expiry_ms, chunk.entries)))
+        self.purged_count = max(self.purged_count, self._purge.purged_count)  # it is not stored
+        if self.size_bytes != size_bytes:
+            self._wanted_bytes = 0
+            self._returned = [sequence for sequence in self._returned if sequence in self.unfinished]
+            self._host.queued_count -= count - self.count
+            self._host.queued_bytes -= size_bytes - self.size_bytes
+            self.save()
+            self._host.journal.end()
+
+    def _purge_chunk(self, chunk: ChunkRecord, purge: _Purge, wall_ms: int) -> None:
+        size_bytes, kept_count, due_ms = self.size_bytes, 0, NEVER_MS
+        for sequence, entry in enumerate(chunk.entries, chunk.first):
+            is_new = sequence >= self.next
+            if not is_new and sequence not in self.unfinished:
+                continue
+            expires_ms = entry_expiry_ms(entry) if self._may_expire(sequence, entry, is_new=is_new) else NEVER_MS
+            if expires_ms > wall_ms:
+                kept_count, due_ms = kept_count + 1, min(due_ms, expires_ms)
+                continue
+            self._count_expired(entry)
+            self.size_bytes -= len(entry)
+            chunk.entries[sequence - chunk.first] = PURGED_ENTRY
+            if not is_new:
+                del self.unfinished[sequence]
+            elif sequence == self.next:
+                self.next += 1
+            else:  # the numbers after `next` can have no gaps
+                self.size_bytes += len(PURGED_ENTRY)
+                self.purged_count += 1
+                purge.purged_count += 1
+                kept_count += 1
+        self._note_expiry(due_ms)
+        if self.size_bytes != size_bytes:
+            end = chunk.first + len(chunk.entries)
+            if kept_count:
+                self._host.journal.put(records.chunk_key(self.session_id, end - 1), chunk)
+                purge.has_rewritten = True
+            else:
+                self._emptied.append(end)
+
+    def end_purge(self, rest_until_ms: int, *, is_complete: bool) -> None:
+        """End a pass. The next one is not due before `rest_until_ms`."""
+        host = self._host
+        if self._purge is None:
+            return
+        if (due_ms := host.expiring.get(self) if is_complete else 0) is not None:
+            host.expiring[self] = max(due_ms, rest_until_ms)
+        if self._purge.has_rewritten:  # a load must not find the former contents of a chunk
+            self.save()
+            host.journal.when_stored(self._on_purged)
+            host.journal.end()
+        else:
+            self._on_purged()
+
+    def _on_purged(self) -> None:
+        self._purge = None
+        if self.readers:
+            self._host.on_due(self)

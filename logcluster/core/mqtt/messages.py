@@ -15,6 +15,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
+from logcluster.model.caller import ANONYMOUS
 from logcluster.model.header_names import EXPIRES_AT_HEADER, RESERVED_PREFIXES
 from logcluster.record.varint import encode_varint
 
@@ -22,6 +23,8 @@ Headers: TypeAlias = list[tuple[str, bytes | None]]
 
 QOS_HEADER: Final = "mqtt.qos"
 CLIENT_ID_HEADER: Final = "mqtt.client_id"
+PRINCIPAL_HEADER: Final = "mqtt.principal"
+"""Names the user to whom a retained message is charged."""
 RETAIN_HEADER: Final = "mqtt.retain"
 EXPIRY_HEADER: Final = "mqtt.message_expiry_interval"
 FORMAT_HEADER: Final = "mqtt.payload_format_indicator"
@@ -41,6 +44,9 @@ DISALLOWED: Final = re.compile(f"[\x00-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef{_
 _RESERVED: Final = ("mqtt.", "logcluster.")
 _TIME_DIGITS_MAX: Final = 18
 _ENTRY: Final = struct.Struct(">BQHI")
+NEVER_MS: Final = 2**64
+PURGED_ENTRY: Final = _ENTRY.pack(0, 1, 0, 0)
+"""Keeps the sequence number of a deleted entry. It has expired, so no broker delivers it."""
 _QOS_VALUES: Final = (b"0", b"1", b"2")
 _QOS_OF: Final[dict[bytes | None, int]] = {b"0": 0, b"1": 1, b"2": 2}
 
@@ -89,11 +95,13 @@ class Entry(NamedTuple):
     payload: bytes
 
 
-def record_headers(publication: Publication, client_id: bytes) -> Headers:
+def record_headers(publication: Publication, client_id: bytes, principal: str = ANONYMOUS) -> Headers:
     """Return the headers of the record that stores a publication."""
     headers: Headers = [(QOS_HEADER, _QOS_VALUES[publication.qos]), (CLIENT_ID_HEADER, client_id)]
     if publication.retain:
         headers.append((RETAIN_HEADER, b"1"))
+        if principal != ANONYMOUS:
+            headers.append((PRINCIPAL_HEADER, principal.encode()))
     if (properties := publication.properties) is not None:
         for name, value in (
             (FORMAT_HEADER, properties.payload_format),
@@ -131,6 +139,8 @@ def read_record(
             if data is not None and data.isdigit() and len(data) <= _TIME_DIGITS_MAX:
                 due_ms = max(int(data), 1)
                 expires_at_ms = min(expires_at_ms or due_ms, due_ms)
+        elif name == PRINCIPAL_HEADER:
+            continue
         elif others is None:
             others = [(name, data)]
         else:
@@ -205,6 +215,11 @@ def entry_qos(entry: bytes) -> int:
 
 def entry_topic(entry: bytes) -> bytes:
     return entry[_ENTRY.size : _ENTRY.size + (entry[9] << 8 | entry[10])]
+
+
+def entry_expiry_ms(entry: bytes) -> int:
+    """Return the expiry time, or `NEVER_MS`."""
+    return int.from_bytes(entry[1:9]) or NEVER_MS
 
 
 def is_expired(entry: bytes, wall_ms: int, gap: range = NO_GAP) -> bool:

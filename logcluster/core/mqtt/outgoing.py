@@ -12,13 +12,13 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from logcluster.core.cluster_time import NO_GAP
-from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS, WINDOW_BYTES, Delivery
+from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS
 from logcluster.core.mqtt.messages import entry_qos, is_expired, make_entry
+from logcluster.core.mqtt.readers import DIRECT_REPORT_BYTES, Delivery
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.probes import probe
 
 PACKET_ID_MAX: Final = 65_535
-DIRECT_REPORT_BYTES: Final = WINDOW_BYTES // 4
 
 
 class _Stage(IntEnum):

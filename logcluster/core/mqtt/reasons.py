@@ -10,6 +10,7 @@ from logcluster.model.errors import (
     DiskFull,
     GroupAuthorizationFailed,
     InvalidRecord,
+    LimitExceeded,
     LogClusterError,
     MessageTooLarge,
     Overloaded,
@@ -54,12 +55,17 @@ class Reason(IntEnum):
 
 
 class MqttError(Exception):
-    """A refusal, or the end of a connection. Not every reason is allowed in every packet."""
+    """A refusal, or the end of a connection. Not every reason is allowed in every packet.
 
-    def __init__(self, reason: Reason, message: str) -> None:
+    Attributes:
+        limit: the name under which the listener reports the limit that caused it.
+    """
+
+    def __init__(self, reason: Reason, message: str, limit: str | None = None) -> None:
         super().__init__(message)
         self.reason = reason
         self.message = message
+        self.limit = limit
 
 
 _REASONS: tuple[tuple[type[LogClusterError], Reason], ...] = (
@@ -68,6 +74,7 @@ _REASONS: tuple[tuple[type[LogClusterError], Reason], ...] = (
     (GroupAuthorizationFailed, Reason.NOT_AUTHORIZED),
     (ClusterAuthorizationFailed, Reason.NOT_AUTHORIZED),
     (StorageQuotaExceeded, Reason.QUOTA_EXCEEDED),
+    (LimitExceeded, Reason.QUOTA_EXCEEDED),
     (DiskFull, Reason.QUOTA_EXCEEDED),
     (Overloaded, Reason.QUOTA_EXCEEDED),
     (MessageTooLarge, Reason.QUOTA_EXCEEDED),

@@ -37,6 +37,8 @@ PRODUCER: Final = b"i"
 """The producer ID and epoch with which a session's connection appends. It needs `MQTT_FENCING_LEVEL`."""
 MAPS: Final = b"j"
 """It needs `MQTT_MAPS_LEVEL`."""
+WILL_AUTHOR: Final = b"k"
+"""It needs `AUTHORS_LEVEL`."""
 CHUNK: Final = b"x"
 """This kind and the next stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -78,6 +80,12 @@ class SessionRecord(NamedTuple):
     changed_at_ms: int = 0
     will: LogMessage | None = None
     will_delay_s: int = 0
+
+
+class WillAuthor(NamedTuple):
+    """Whose permissions a session's will needs when it is due, from `encode_author`."""
+
+    author: str
 
 
 class InboxRecord(NamedTuple):
@@ -157,6 +165,11 @@ class RetainedRecord(NamedTuple):
     offset: int
     qos: int
     body: bytes
+    user: str = ""
+
+    def stored(self, *, keeps_user: bool = True) -> tuple[object, ...]:
+        """Return the fields to encode. `user` needs `MQTT_OWNERS_LEVEL`, and is left out if it is unknown."""
+        return self if self.user and keeps_user else self[:-1]
 
 
 class RestoreMark(NamedTuple):
@@ -190,6 +203,7 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     GARBAGE: Mark,
     PRODUCER: Identity,
     MAPS: MapsRecord,
+    WILL_AUTHOR: WillAuthor,
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
-from logcluster.core.mqtt.cursors import Block
+from logcluster.core.mqtt.cursors import Block, PartitionKey
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
-from logcluster.core.mqtt.messages import RETAIN_HEADER
+from logcluster.core.mqtt.filter_tree import FilterTree
+from logcluster.core.mqtt.messages import PRINCIPAL_HEADER, RETAIN_HEADER
 from logcluster.core.mqtt.records import RetainedRecord
 from logcluster.core.mqtt.topics import has_wildcard, matches
+from logcluster.model.limits import MIB
 
 Scan: TypeAlias = Callable[[bytes], Iterator[tuple[bytes, bytes]]]
 """Yields the topics from a given one on, in order, with their encoded records."""
+Query: TypeAlias = tuple[bytes, bytes]
+"""A filter, and the first topic to consider."""
 
+OVERHEAD_BYTES: Final = 200
+"""Of a retained message, in memory or in the store."""
+CHANGES_BYTES_MAX: Final = 8 * MIB
 SEEK_COST: Final = 20
 """In units of one topic that is read."""
 _AFTER_SLASH: Final = b"0"
@@ -27,9 +34,57 @@ def retained_in(block: Block, start: int) -> Iterator[tuple[bytes, RetainedRecor
             if name == RETAIN_HEADER:
                 message = block.message(index, MESSAGE_BYTES_MAX)
                 if message is not None and message.retain:
-                    stored = RetainedRecord(*block.key, record.offset, message.qos, message.body)
+                    # Only the listener can store a client ID, so other producers cannot charge a user.
+                    principal = message.client_id and dict(record.headers).get(PRINCIPAL_HEADER)
+                    user = principal.decode(errors="replace") if principal else ""
+                    stored = RetainedRecord(*block.key, record.offset, message.qos, message.body, user)
                     yield message.topic, None if message.is_empty else stored
                 break
+
+
+class Found(NamedTuple):
+    """The first messages of a query, sorted by topic. `resume_at` is as in `Page`."""
+
+    messages: dict[bytes, RetainedRecord]
+    resume_at: bytes | None
+
+
+class RecentChanges:
+    """The retained messages that a shard passes while it searches for those of some filters.
+
+    Attributes:
+        ends: the search reflects the records before these offsets.
+    """
+
+    def __init__(self, topic_filters: Iterable[bytes]) -> None:
+        self.ends: Mapping[PartitionKey, int] = {}
+        self._changes: FilterTree[dict[bytes, RetainedRecord | None]] = FilterTree()
+        self._size_bytes = 0
+        for topic_filter in topic_filters:
+            self._changes.put(topic_filter, {})
+
+    def add(self, block: Block, topic: bytes, record: RetainedRecord | None) -> None:
+        size_bytes = len(topic) + (0 if record is None else len(record.body))
+        for topic_filter in self._changes.match(topic):
+            changes = self._changes.values[topic_filter]
+            if block.end <= self.ends.get(block.key, 0):
+                changes.pop(topic, None)
+            elif self._size_bytes >= CHANGES_BYTES_MAX:
+                self._changes.remove(topic_filter)
+            else:
+                changes[topic] = record
+                self._size_bytes += OVERHEAD_BYTES + size_bytes
+                size_bytes = 0  # the filters share the record
+
+    def apply(self, found: Mapping[Query, Found]) -> dict[Query, Found]:
+        """Return the updated results. A filter with too many changes is left out, and must be searched again."""
+        updated = {}
+        for (topic_filter, start), (messages, end) in found.items():
+            if (changes := self._changes.values.get(topic_filter)) is not None:
+                merged = sorted({**messages, **changes}.items())
+                kept = {topic: one for topic, one in merged if one and start <= topic and (end is None or topic < end)}
+                updated[topic_filter, start] = Found(kept, end)
+        return updated
 
 
 class Page(NamedTuple):

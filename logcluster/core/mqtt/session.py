@@ -5,18 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from logcluster.core.mqtt.filter_tree import FilterTree, shrink
 from logcluster.core.mqtt.forwarding import Staged
-from logcluster.core.mqtt.inbox import Inbox, Reader
+from logcluster.core.mqtt.inbox import Inbox
+from logcluster.core.mqtt.readers import Reader
 from logcluster.core.mqtt.records import SessionRecord
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
-from logcluster.core.mqtt.topics import SHARE_PREFIX, FilterTree, has_wildcard, split_share
+from logcluster.core.mqtt.topics import SHARE_PREFIX, split_share
 from logcluster.core.relay.outbox import Identity
+from logcluster.model.limits import MIB
 
 SHARE_ID_PREFIX: Final = SHARE_PREFIX.decode()
-CACHED_TARGETS_MAX: Final = 50_000
-"""Bounds the cache of matches. A topic counts as one target, and as one more for every 100 bytes of its name."""
-SUBSCRIPTION_BYTES: Final = 400
-LEVEL_BYTES: Final = 300
+CACHE_BYTES_MAX: Final = 4 * MIB
+"""Bounds a shard's cache of matches."""
+CACHED_TOPIC_BYTES: Final = 80
+CACHED_TARGET_BYTES: Final = 140
+CACHED_MATCH_BYTES: Final = 16
 
 
 class Session:
@@ -30,7 +34,17 @@ class Session:
         noted_ms: the time of its entry in the heap of deadlines.
     """
 
-    __slots__ = ("id", "inbox", "noted_ms", "packet_ids", "producer", "reader", "record", "subscriptions")
+    __slots__ = (
+        "id",
+        "inbox",
+        "noted_ms",
+        "packet_ids",
+        "producer",
+        "reader",
+        "record",
+        "subscriptions",
+        "will_author",
+    )
 
     def __init__(self, session_id: int, record: SessionRecord) -> None:
         self.id = session_id
@@ -41,6 +55,7 @@ class Session:
         self.reader: Reader | None = None
         self.inbox: Inbox | None = None
         self.noted_ms: int | None = None
+        self.will_author = ""
 
     @property
     def is_shared(self) -> bool:
@@ -93,12 +108,6 @@ def merge(session: Session, subscriptions: Iterable[Subscription]) -> Target:
     )
 
 
-def memory_bytes(topic_filter: bytes) -> int:
-    """Estimate the memory of a subscription."""
-    levels = topic_filter.count(b"/") + 1 if has_wildcard(topic_filter) else 0
-    return SUBSCRIPTION_BYTES + 2 * len(topic_filter) + LEVEL_BYTES * levels
-
-
 class SubscriptionIndex:
     """Finds the sessions that subscribe to a topic.
 
@@ -108,11 +117,12 @@ class SubscriptionIndex:
 
     def __init__(self) -> None:
         self.memberships: dict[bytes, int] = {}
-        self.count = self.size_bytes = 0
-        self._tree: FilterTree[dict[Session, Subscription]] = FilterTree()
-        self.cached: dict[bytes, list[Target]] = {}
+        self.count = 0
+        self._tree: FilterTree[Session | dict[Session, None]] = FilterTree()
+        """Most filters have one subscriber, which needs no dict."""
+        self.cached: dict[bytes, tuple[Target, ...]] = {}
         """The results of `targets`, which callers may read first."""
-        self._cached_count = 0
+        self._cached_bytes = 0
 
     @property
     def is_empty(self) -> bool:
@@ -126,45 +136,53 @@ class SubscriptionIndex:
             self.remove(session, topic_filter)
         session.subscriptions[topic_filter] = subscription
         self.count += 1
-        self.size_bytes += memory_bytes(topic_filter)
         if topic_filter.startswith(SHARE_PREFIX):
             self.memberships[topic_filter] = self.memberships.get(topic_filter, 0) + 1
             return
-        if topic_filter not in self._tree.values:
-            self._tree.put(topic_filter, {})
-        self._tree.values[topic_filter][session] = subscription
+        subscribers = self._tree.values.get(topic_filter)
+        if isinstance(subscribers, dict):
+            subscribers[session] = None
+        else:
+            self._tree.put(topic_filter, session if subscribers is None else {subscribers: None, session: None})
         self._forget_matches()
 
     def remove(self, session: Session, topic_filter: bytes) -> None:
         del session.subscriptions[topic_filter]
         self.count -= 1
-        self.size_bytes -= memory_bytes(topic_filter)
+        shrink(session.subscriptions)
         if topic_filter.startswith(SHARE_PREFIX):
             self.memberships[topic_filter] -= 1
             if not self.memberships[topic_filter]:
                 del self.memberships[topic_filter]
             return
         subscribers = self._tree.values[topic_filter]
-        del subscribers[session]
-        if not subscribers:
+        if isinstance(subscribers, dict):
+            del subscribers[session]
+            shrink(subscribers)
+            if len(subscribers) == 1:
+                self._tree.put(topic_filter, next(iter(subscribers)))
+        else:
             self._tree.remove(topic_filter)
         self._forget_matches()
 
     def _forget_matches(self) -> None:
         self.cached.clear()
-        self._cached_count = 0
+        self._cached_bytes = 0
 
-    def targets(self, topic: bytes) -> list[Target]:
+    def targets(self, topic: bytes) -> tuple[Target, ...]:
         """Return the sessions that subscribe to a topic, in the order of their IDs."""
         matching: dict[Session, list[Subscription]] = {}
-        for subscribers in self._tree.match(topic):
-            for session, subscription in subscribers.items():
-                matching.setdefault(session, []).append(subscription)
-        found = [merge(session, matching[session]) for session in sorted(matching, key=lambda session: session.id)]
-        if self._cached_count >= CACHED_TARGETS_MAX:
+        size_bytes = CACHED_TOPIC_BYTES + len(topic)
+        for topic_filter in self._tree.match(topic):
+            subscribers = self._tree.values[topic_filter]
+            for session in subscribers if isinstance(subscribers, dict) else (subscribers,):
+                matching.setdefault(session, []).append(session.subscriptions[topic_filter])
+                size_bytes += CACHED_MATCH_BYTES
+        found = tuple([merge(one, matching[one]) for one in sorted(matching, key=lambda session: session.id)])
+        if self._cached_bytes >= CACHE_BYTES_MAX:
             self._forget_matches()
         self.cached[topic] = found
-        self._cached_count += 1 + len(topic) // 100 + len(found)
+        self._cached_bytes += size_bytes + CACHED_TARGET_BYTES * len(found)
         return found
 
 

@@ -6,15 +6,20 @@ Every method is one or more atomic operations of the journal. A caller responds 
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.budgets import PACKET_ID_BYTES, check_room, message_bytes, session_bytes, subscription_bytes
+from logcluster.core.mqtt.filter_tree import shrink
 from logcluster.core.mqtt.forwarding import Forwarding, Line, Staged, Waiter
-from logcluster.core.mqtt.inbox import Inbox, InboxHost, Reader
+from logcluster.core.mqtt.inbox import Inbox, InboxHost
+from logcluster.core.mqtt.readers import Reader
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import (
     InboxRecord,
@@ -23,18 +28,18 @@ from logcluster.core.mqtt.records import (
     PacketIdRecord,
     SessionRecord,
     StagedRecord,
+    WillAuthor,
 )
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
 from logcluster.core.mqtt.session import Session, SubscriptionIndex
 from logcluster.core.relay.outbox import Identity
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.invariants import InvariantViolation
-from logcluster.model.limits import MIB
+from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
 
-SUBSCRIPTIONS_BYTES_MAX: Final = 512 * MIB
-"""The estimated memory of all subscriptions of a shard."""
-STAGED_BYTES_MAX: Final = 64 * MIB
+SMALL_WILL_BYTES: Final = 2 * KIB
+"""Without a delay, such a will never keeps a client from resuming its session."""
 
 
 class Limits(NamedTuple):
@@ -45,12 +50,17 @@ class Limits(NamedTuple):
     queued_messages_max: int
     queued_bytes_max: int
 
+    def fill(self, count: int, size_bytes: int) -> float:
+        """Return the fraction of an inbox that these messages take up."""
+        return max(count / self.queued_messages_max, size_bytes / self.queued_bytes_max)
+
 
 class Sessions:
     """The state of a shard, apart from its cursors.
 
     Args:
         on_garbage: called with the ID of a deleted session when the store has all chunks that it left behind.
+        may_publish_will: authorizes a will that is due, by its author, client ID and topic.
 
     Attributes:
         orphans: the sessions that have an owner but no reader.
@@ -64,6 +74,8 @@ class Sessions:
         limits: Limits,
         on_garbage: Callable[[int], None],
         reroute: Callable[[LogMessage], LogMessage],
+        *,
+        may_publish_will: Callable[[str, str, bytes], bool],
     ) -> None:
         self.host = host
         self.forwarding = forwarding
@@ -77,6 +89,10 @@ class Sessions:
         self._journal = host.journal
         self._on_garbage = on_garbage
         self._reroute = reroute
+        self._may_publish_will = may_publish_will
+        self._budgets = host.budgets
+        self._counts: Counter[str] = Counter()
+        """The number of sessions of each user."""
         self._by_id: dict[int, Session] = {}
         self._checksums: dict[bytes, int | None] = {}
         """Of the messages that await PUBREL, by the key of their packet ID."""
@@ -91,27 +107,34 @@ class Sessions:
         if kind == records.SESSION:
             self._restore_session(number, record._replace(principal=sys.intern(record.principal)))
         elif kind == records.SUBSCRIPTION:
-            self.index.add(self._by_id[number], record)
+            self._add_subscription(self._by_id[number], record)
         elif kind == records.INBOX:
             session = self._by_id[number]
-            session.inbox = Inbox(self.host, number, record, is_shared=session.is_shared)
+            session.inbox = Inbox(self.host, number, record, session.record.principal, is_shared=session.is_shared)
             if session.record.owner is not None:
                 session.inbox.sent_end = record.tail
         elif kind == records.PACKET_ID:
             self._by_id[number].packet_ids[int.from_bytes(key[-2:])] = None
             self._checksums[key] = record.checksum
+            self._budgets.qos2.add(self._by_id[number].record.principal, PACKET_ID_BYTES)
         elif kind == records.LINE:
             self.forwarding.restore_line(record)
         elif kind == records.STAGED:
-            staged = self.forwarding.restore(number, record)
-            self._last_id = max(self._last_id, record.session_id)
-            if (sender := self._by_id.get(record.session_id)) is not None and record.packet_id in sender.packet_ids:
-                sender.packet_ids[record.packet_id] = staged
+            self._restore_staged(number, record)
+        elif kind == records.WILL_AUTHOR:
+            self._by_id[number].will_author = record.author
         elif kind == records.PRODUCER:
             self._by_id[number].producer = record
         elif kind == records.GARBAGE:
             self.garbage[number] = None
             self._last_id = max(self._last_id, number)
+
+    def _restore_staged(self, number: int, record: StagedRecord) -> None:
+        sender = self._by_id.get(record.session_id)
+        staged = self.forwarding.restore(number, record, "" if sender is None else sender.record.principal)
+        self._last_id = max(self._last_id, record.session_id)
+        if sender is not None and record.packet_id in sender.packet_ids:
+            sender.packet_ids[record.packet_id] = staged
 
     def _restore_session(self, session_id: int, record: SessionRecord) -> None:
         session = self._add(session_id, record)
@@ -125,23 +148,50 @@ class Sessions:
         if session.is_shared:
             self.shared[record.client_id] = session
         self._last_id = session_id
+        self._charge(session, 1)
         return session
+
+    def _charge(self, session: Session, sign: int) -> None:
+        user = session.record.principal
+        size_bytes = session_bytes(session.record) + sum(map(subscription_bytes, session.subscriptions))
+        self._budgets.sessions.add(user, sign * size_bytes)
+        self._budgets.qos2.add(user, sign * PACKET_ID_BYTES * len(session.packet_ids))
+        self._counts[user] += sign
+        if not self._counts[user]:
+            del self._counts[user]
+
+    def _set_record(self, session: Session, record: SessionRecord) -> None:
+        old = session.record
+        if record.principal != old.principal:
+            self._charge(session, -1)
+            session.record = record
+            self._charge(session, 1)
+            if session.inbox is not None:
+                session.inbox.transfer(record.principal)
+        elif record.will is not old.will:
+            self._budgets.sessions.add(old.principal, message_bytes(record.will) - message_bytes(old.will))
+        session.record = record
+        if record.will is not old.will and session.will_author:
+            session.will_author = ""
+            self._journal.delete(records.numbered_key(records.WILL_AUTHOR, session.id))
 
     def discard(self) -> None:
         """Free the sessions when the leadership has ended. This object is in cycles, which are rarely collected."""
         self.by_client_id, self._by_id, self.shared, self.orphans = {}, {}, {}, {}
         self.index, self._deadlines = SubscriptionIndex(), []
         self._checksums.clear()
-        self.host.unsaved.clear()
+        self.host.discard()
         self.forwarding.discard()
 
     def inbox_of(self, session: Session) -> Inbox:
         if session.inbox is None:
-            session.inbox = Inbox(self.host, session.id, InboxRecord(), is_shared=session.is_shared)
+            session.inbox = Inbox(
+                self.host, session.id, InboxRecord(), session.record.principal, is_shared=session.is_shared
+            )
         return session.inbox
 
     def save(self, session: Session, record: SessionRecord) -> None:
-        session.record = record
+        self._set_record(session, record)
         self._journal.put(records.numbered_key(records.SESSION, session.id), record)
 
     def is_live(self, session: Session) -> bool:
@@ -149,31 +199,45 @@ class Sessions:
 
     # Connections
 
-    def check_connect(self, client_id: str, principal: str, wall_ms: int) -> Session | None:
+    def check_connect(self, wanted: SessionRecord) -> Session | None:
         """Return the client's session, if it has one.
 
         Raises:
-            MqttError: the session belongs to another user, or there is no room for a new one.
+            MqttError: the session belongs to another user, or there is no room for it or its will.
         """
-        session = self.by_client_id.get(client_id)
+        session, user = self.by_client_id.get(wanted.client_id), wanted.principal
         if session is not None:
-            self._expire(session, wall_ms)
+            self._expire(session, wanted.changed_at_ms)
         if session is None or not self.is_live(session):
-            if len(self.by_client_id) >= self.limits.sessions_max:
-                raise MqttError(Reason.QUOTA_EXCEEDED, "the cluster has reached mqtt.sessions_max")
+            self._check_count(user)
+            check_room(self._budgets.sessions, user, session_bytes(wanted))
             return None
-        if session.record.principal not in (principal, ANONYMOUS):
+        if session.record.principal not in (user, ANONYMOUS):
             raise MqttError(Reason.NOT_AUTHORIZED, "another user has a session with this client ID")
+        if (will_bytes := message_bytes(wanted.will)) > SMALL_WILL_BYTES or wanted.will_delay_s:
+            held_bytes = message_bytes(session.record.will) if session.record.will_delay_s else 0
+            if session.record.owner != wanted.owner:
+                check_room(self._budgets.sessions, user, will_bytes - held_bytes)
         return session
 
-    def connect(self, wanted: SessionRecord, reader: Reader, *, clean_start: bool) -> Session:
+    def _check_count(self, user: str) -> None:
+        if len(self.by_client_id) >= self.limits.sessions_max:
+            message = "the cluster has reached mqtt.sessions_max"
+        elif 2 * self._counts[user] >= self.limits.sessions_max and self._budgets.has_shares():
+            message = f"user {user!r} has reached its share of mqtt.sessions_max"
+        else:
+            return
+        self._budgets.report("mqtt.sessions_max", user)
+        raise MqttError(Reason.QUOTA_EXCEEDED, message)
+
+    def connect(self, wanted: SessionRecord, reader: Reader, author: str, *, clean_start: bool) -> Session:
         """Give a session that has no other owner to `wanted.owner`. Repeating this changes nothing.
 
         Raises:
             MqttError: as `check_connect`.
         """
         wall_ms = wanted.changed_at_ms
-        session = self.check_connect(wanted.client_id, wanted.principal, wall_ms)
+        session = self.check_connect(wanted)
         if session is not None and session.record.owner == wanted.owner:
             self.resume(session, reader, received_end=0)
             return session
@@ -185,6 +249,9 @@ class Sessions:
         if session is None or not is_present:
             session = self._add(self._last_id + 1, wanted)
         self.save(session, wanted._replace(was_present=is_present, principal=sys.intern(wanted.principal)))
+        session.will_author = author
+        if author:
+            self._journal.put(records.numbered_key(records.WILL_AUTHOR, session.id), WillAuthor(author))
         self.connected_count += 1
         self._journal.end()
         self.resume(session, reader, received_end=0)
@@ -236,13 +303,14 @@ class Sessions:
         del self.orphans[session]
         self.connected_count -= 1
         record = session.record
-        session.record = record._replace(
+        ended = record._replace(
             owner=None,
             changed_at_ms=wall_ms,
             expiry_s=record.expiry_s if expiry_s is None else expiry_s,
             will=record.will if publishes_will else None,
         )
-        if not session.record.expiry_s:
+        self._set_record(session, ended)
+        if not ended.expiry_s:
             self.delete(session, wall_ms)
             return
         if not record.will_delay_s:
@@ -277,14 +345,20 @@ class Sessions:
         journal.delete(records.numbered_key(records.SESSION, session.id))
         journal.end()
         session.inbox = None
+        self._charge(session, -1)
         self.shared.pop(session.record.client_id, None)
         del self._by_id[session.id], self.by_client_id[session.record.client_id]
 
     def _publish_will(self, session: Session, wall_ms: int) -> None:
         record = session.record
-        if record.will is not None:
-            self.forwarding.stage(StagedRecord(self._reroute(record.will), wall_ms, record.client_id, session.id, 0))
-            session.record = record._replace(will=None)
+        if record.will is None:
+            return
+        if self._may_publish_will(session.will_author, record.client_id, record.will.key):
+            staged = StagedRecord(self._reroute(record.will), wall_ms, record.client_id, session.id, 0)
+            self.forwarding.stage(staged, record.principal)
+        else:
+            self.host.dropped["refused"] += 1
+        self._set_record(session, record._replace(will=None))
 
     # Time
 
@@ -335,22 +409,45 @@ class Sessions:
 
     # Subscriptions
 
-    def add_shared(self, client_id: str, wall_ms: int) -> Session:
+    def add_shared(self, client_id: str, user: str, wall_ms: int) -> Session:
         """Create a shared subscription without its filter. Raises as `check_connect`."""
-        self.check_connect(client_id, "", wall_ms)
-        session = self._add(self._last_id + 1, SessionRecord(client_id, expiry_s=NEVER_EXPIRES, changed_at_ms=wall_ms))
+        record = SessionRecord(client_id, sys.intern(user), NEVER_EXPIRES, changed_at_ms=wall_ms)
+        self.check_connect(record)
+        session = self._add(self._last_id + 1, record)
         self.save(session, session.record)
         return session
 
-    def has_room(self, session: Session, *, added_count: int) -> bool:
-        """Whether a session may have this many more subscriptions."""
-        is_shard_full = self.index.size_bytes >= SUBSCRIPTIONS_BYTES_MAX
-        return not is_shard_full and len(session.subscriptions) + added_count <= self.limits.subscriptions_max
+    def admit(self, session: Session, subscriptions: list[Subscription]) -> list[int]:
+        """Return the reason code for each subscription. One that replaces another always fits."""
+        budgets, user = self._budgets, session.record.principal
+        added: set[bytes] = set()
+        added_bytes = 0
+        for topic_filter, *_ in subscriptions:
+            if topic_filter in session.subscriptions or topic_filter in added:
+                continue
+            size_bytes = added_bytes + subscription_bytes(topic_filter)
+            if len(session.subscriptions) + len(added) >= self.limits.subscriptions_max:
+                budgets.report("mqtt.subscriptions_max", user)
+                continue
+            with suppress(MqttError):
+                check_room(budgets.sessions, user, size_bytes)
+                check_room(budgets.queued, user, 1)
+                added.add(topic_filter)
+                added_bytes = size_bytes
+        return [
+            qos if topic_filter in added or topic_filter in session.subscriptions else Reason.QUOTA_EXCEEDED
+            for topic_filter, qos, *_ in subscriptions
+        ]
 
     def subscribe(self, session: Session, subscription: Subscription) -> None:
         """Add or replace a subscription. The caller ends the operation."""
-        self.index.add(session, subscription)
+        self._add_subscription(session, subscription)
         self._journal.put(records.subscription_key(session.id, subscription.topic_filter), subscription)
+
+    def _add_subscription(self, session: Session, subscription: Subscription) -> None:
+        if subscription.topic_filter not in session.subscriptions:
+            self._budgets.sessions.add(session.record.principal, subscription_bytes(subscription.topic_filter))
+        self.index.add(session, subscription)
 
     def unsubscribe(self, session: Session, topic_filter: bytes) -> bool:
         """Remove a subscription, and return whether it existed."""
@@ -362,6 +459,7 @@ class Sessions:
 
     def _remove_subscription(self, session: Session, topic_filter: bytes) -> None:
         self.index.remove(session, topic_filter)
+        self._budgets.sessions.add(session.record.principal, -subscription_bytes(topic_filter))
         self._journal.delete(records.subscription_key(session.id, topic_filter))
 
     # QoS 2 from the client
@@ -382,15 +480,20 @@ class Sessions:
         if packet_id in session.packet_ids and self._checksums.get(key) in (None, checksum):
             probe("mqtt.publish.repeated")
             staged = session.packet_ids[packet_id]
-        elif self.forwarding.size_bytes >= STAGED_BYTES_MAX:
-            # Later messages of this connection must not overtake the refused one.
-            self.end_connection(session, MqttError(Reason.SERVER_BUSY, "too many QoS 2 messages wait to be stored"))
-            self.lose_reader(session)
-            return
         else:
+            user = session.record.principal
+            try:
+                check_room(self._budgets.qos2, user, len(message.value) + PACKET_ID_BYTES)
+            except MqttError as error:
+                # Later messages of this connection must not overtake the refused one.
+                self.end_connection(session, error)
+                self.lose_reader(session)
+                return
             staged = self.forwarding.stage(
-                StagedRecord(message, wall_ms, session.record.client_id, session.id, packet_id)
+                StagedRecord(message, wall_ms, session.record.client_id, session.id, packet_id), user
             )
+            if packet_id not in session.packet_ids:
+                self._budgets.qos2.add(user, PACKET_ID_BYTES)
             session.packet_ids[packet_id] = staged
             self._checksums[key] = checksum
             self._journal.put(key, PacketIdRecord(checksum) if stores_checksum else Mark())
@@ -411,7 +514,9 @@ class Sessions:
     def _forget_packet_id(self, session: Session, packet_id: int) -> None:
         key = records.packet_id_key(session.id, packet_id)
         del session.packet_ids[packet_id]
+        self._budgets.qos2.add(session.record.principal, -PACKET_ID_BYTES)
         self._checksums.pop(key, None)
+        shrink(session.packet_ids)
         self._journal.delete(key)
 
     def forwarded(self, line: Line, refusal: MqttError | None) -> None:

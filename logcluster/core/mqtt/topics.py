@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import Final, Generic, NamedTuple, TypeVar
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 from logcluster.core.mqtt.messages import is_text
 from logcluster.core.mqtt.reasons import MqttError, Reason
@@ -12,10 +12,9 @@ from logcluster.model.names import check_topic_name, mqtt_wildcard_problem, refu
 
 TOPIC_BYTES_MAX: Final = 4_096
 LEVELS_MAX: Final = 64
+TOPIC_LIMIT: Final = "mqtt_topic_length"
 SHARE_PREFIX: Final = b"$share/"
 SYSTEM_PREFIX: Final = b"$SYS"
-
-Value = TypeVar("Value")
 
 
 def _text_problem(text: bytes) -> str | None:
@@ -32,6 +31,10 @@ def _text_problem(text: bytes) -> str | None:
     return None
 
 
+def _exceeded_limit(text: bytes) -> str | None:
+    return TOPIC_LIMIT if len(text) > TOPIC_BYTES_MAX or text.count(b"/") >= LEVELS_MAX else None
+
+
 def name_problem(topic: bytes) -> str | None:
     """Return why nothing can be published to a topic, or None."""
     if b"#" in topic or b"+" in topic:
@@ -44,7 +47,7 @@ def name_problem(topic: bytes) -> str | None:
 def check_name(topic: bytes) -> None:
     """Raise `MqttError` unless messages can be published to a topic."""
     if (problem := name_problem(topic)) is not None:
-        raise MqttError(Reason.TOPIC_NAME_INVALID, f"the topic name {problem}")
+        raise MqttError(Reason.TOPIC_NAME_INVALID, f"the topic name {problem}", _exceeded_limit(topic))
 
 
 def check_filter(topic_filter: bytes) -> None:
@@ -55,7 +58,7 @@ def check_filter(topic_filter: bytes) -> None:
     if problem is None and has_wildcard(topic_filter):
         problem = mqtt_wildcard_problem(topic_filter.decode())
     if problem is not None:
-        raise MqttError(Reason.TOPIC_FILTER_INVALID, f"the topic filter {problem}")
+        raise MqttError(Reason.TOPIC_FILTER_INVALID, f"the topic filter {problem}", _exceeded_limit(topic_filter))
 
 
 def split_share(text: bytes) -> tuple[bytes | None, bytes]:
@@ -84,79 +87,12 @@ def matches(topic_filter: bytes, topic: bytes) -> bool:
     wanted, levels = topic_filter.split(b"/"), topic.split(b"/")
     if wanted[-1] == b"#":
         del wanted[-1], levels[len(wanted) :]
-    return len(wanted) == len(levels) and all(one in (b"+", level) for one, level in zip(wanted, levels, strict=True))
-
-
-class _Node(dict[bytes, "_Node"]):
-    """The children of a level, and the filter that ends at it."""
-
-    __slots__ = ("topic_filter",)
-
-    def __init__(self) -> None:
-        self.topic_filter: bytes | None = None
-
-
-class FilterTree(Generic[Value]):
-    """Maps filters to values, and finds those that match a topic. Only filters with a wildcard take up nodes."""
-
-    __slots__ = ("_root", "values")
-
-    def __init__(self) -> None:
-        self.values: dict[bytes, Value] = {}
-        self._root = _Node()
-
-    def put(self, topic_filter: bytes, value: Value) -> None:
-        if topic_filter not in self.values and has_wildcard(topic_filter):
-            node = self._root
-            for level in topic_filter.split(b"/"):
-                child = node.get(level)
-                if child is None:
-                    child = node[level] = _Node()
-                node = child
-            node.topic_filter = topic_filter
-        self.values[topic_filter] = value
-
-    def remove(self, topic_filter: bytes) -> None:
-        del self.values[topic_filter]
-        if not has_wildcard(topic_filter):
-            return
-        levels, path = topic_filter.split(b"/"), [self._root]
-        for level in levels:
-            path.append(path[-1][level])
-        path[-1].topic_filter = None
-        while levels and not path[-1] and path[-1].topic_filter is None:
-            path.pop()
-            del path[-1][levels.pop()]
-
-    def match(self, topic: bytes) -> list[Value]:
-        """Return the values of the filters that match a valid topic name."""
-        values = self.values
-        found = [values[topic]] if topic in values else []
-        if self._root:
-            found += [values[node.topic_filter] for node in self._walk(topic) if node.topic_filter is not None]
-        return found
-
-    def _walk(self, topic: bytes) -> Iterator[_Node]:
-        levels, nodes = topic.split(b"/"), [self._root]
-        if topic.startswith(b"$"):
-            first = self._root.get(levels.pop(0))
-            nodes = [] if first is None else [first]
-        for level in levels:
-            children = []
-            for node in nodes:
-                if b"#" in node:
-                    yield node[b"#"]
-                if b"+" in node:
-                    children.append(node[b"+"])
-                if level in node:
-                    children.append(node[level])
-            if not children:
-                return
-            nodes = children
-        for node in nodes:
-            yield node
-            if b"#" in node:
-                yield node[b"#"]
+    if len(wanted) != len(levels):
+        return False
+    while b"+" in wanted:
+        index = wanted.index(b"+")
+        del wanted[index], levels[index]
+    return wanted == levels
 
 
 class TopicMap(NamedTuple):

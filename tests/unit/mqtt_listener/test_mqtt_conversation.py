@@ -11,7 +11,7 @@ import pytest
 from fuzz.mqtt_rig import FORBIDDEN, Rig, mqtt_rig
 from logcluster.api.connections.connection import CLOGGED_TIMEOUT_MS
 from logcluster.api.mqtt.connection import SETTLE_TIMEOUT_MS
-from logcluster.api.mqtt.conversation import RUNS_MAX
+from logcluster.api.mqtt.conversation import ALIAS_OVERHEAD_BYTES, RUNS_MAX
 from logcluster.api.mqtt.terms import TOPIC_ALIASES_MAX
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.encoding import encode
@@ -223,6 +223,26 @@ async def test_topic_aliases_are_set_replaced_and_used(rig: Rig) -> None:
     alias = {Property.TOPIC_ALIAS: TOPIC_ALIASES_MAX}
     await wire.send(*(message(0, topic, 0, properties=alias) for topic in (b"a", b"", b"b", b"")))
     assert [(one.topic, one.properties) for one in session.published] == [(b"a", None)] * 2 + [(b"b", None)] * 2
+    assert session.alias_bytes == ALIAS_OVERHEAD_BYTES + 1
+
+
+async def test_exceeded_limits_are_reported(rig: Rig) -> None:
+    wire, session = await rig.open(V5, p.Connect("a", properties={Property.MAXIMUM_PACKET_SIZE: 100}))
+    session.offer((0, False, entry(bytes(200), 0)))
+    await wire.send()
+    await wire.send(message(1, b"/" * 70))
+    await wire.send(b"\x30\xfd\xff\x3f")
+    assert session.limits == ["mqtt_client_packet_size", "mqtt_topic_length", "mqtt.packet_bytes_max"]
+
+
+async def test_messages_precede_suback_if_the_session_asks_for_that(rig: Rig) -> None:
+    wire, session = await rig.open()
+    rig.sessions.gate.clear()
+    await wire.send(p.Subscribe(9, (Subscription(b"a", 0),)))
+    session.delivers_early = True
+    session.offer((0, False, entry(b"retained", 0)))
+    assert [one.payload for one in await wire.send()] == [b"retained"]
+    rig.sessions.gate.set()
 
 
 @pytest.mark.parametrize(

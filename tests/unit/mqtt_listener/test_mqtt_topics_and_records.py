@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from hypothesis import example, given, strategies as st
 from paho.mqtt.client import topic_matches_sub
@@ -10,8 +12,9 @@ from fuzz.mqtt_rig import decode_all
 from logcluster.core.mqtt import messages as m
 from logcluster.core.mqtt.codec.encoding import encode_entry
 from logcluster.core.mqtt.codec.packets import V5
+from logcluster.core.mqtt.filter_tree import FilterTree
 from logcluster.core.mqtt.reasons import MqttError
-from logcluster.core.mqtt.topics import LEVELS_MAX, TOPIC_BYTES_MAX, FilterTree, matches, name_problem, split_share
+from logcluster.core.mqtt.topics import LEVELS_MAX, TOPIC_BYTES_MAX, matches, name_problem, split_share
 
 LEVELS = st.sampled_from((b"a", b"b", b"", b"$a"))
 TOPICS = st.lists(LEVELS, min_size=1, max_size=3).map(b"/".join).filter(bool)
@@ -75,3 +78,17 @@ def test_any_record_with_a_valid_key_becomes_a_packet_that_a_strict_client_accep
         assert m.is_expired(entry, 2**63) == bool(message.expires_at_ms)
         (packet,) = decode_all(encode_entry(entry, 1, False, V5, 0), V5)
         assert packet[:3] == (key, value or b"", message.qos)
+
+
+def test_the_filter_tree_splits_and_merges_long_common_prefixes() -> None:
+    rng, tree = random.Random(1), FilterTree[None]()
+
+    def levels(*choices: bytes) -> list[bytes]:
+        return rng.choices([b"a"] * 5 + [b"", *choices], k=rng.randint(2, 7))
+
+    for _ in range(2_000):
+        tree.put(b"/".join(levels(b"+") + [b"#"] * rng.randint(0, 1)), None)
+        if len(tree.values) > 12:
+            tree.remove(rng.choice(list(tree.values)))
+        topic = b"/".join(levels(b"$x"))
+        assert sorted(tree.match(topic)) == sorted(one for one in tree.values if matches(one, topic))

@@ -33,7 +33,8 @@ STORED = [
     ),
     (records.RESTORE_MARK, records.RestoreMark(b"i", 1, 2, "complete"), "94c401690102a8636f6d706c657465"),
     (records.CHUNK, records.ChunkRecord(1, [b"e"]), "920191c40165"),
-    (records.RETAINED, records.RetainedRecord(b"i", 1, 2, 0, b"b"), "95c40169010200c40162"),
+    (records.RETAINED, records.RetainedRecord(b"i", 1, 2, 0, b"b", "u"), "96c40169010200c40162a175"),
+    (records.WILL_AUTHOR, records.WillAuthor("a"), "91a161"),
 ]
 
 
@@ -41,6 +42,12 @@ STORED = [
 def test_an_mqtt_record_keeps_its_stored_bytes(kind, record, stored):
     assert encode_record(record).hex() == stored
     assert decode_record(kind, bytes.fromhex(stored)) == record
+
+
+def test_a_retained_message_without_a_user_keeps_the_bytes_of_feature_level_3():
+    record, stored = records.RetainedRecord(b"i", 1, 2, 0, b"b"), bytes.fromhex("95c40169010200c40162")
+    assert encode_record(record.stored()) == encode_record(record._replace(user="u").stored(keeps_user=False)) == stored
+    assert decode_record(records.RETAINED, stored) == record
 
 
 def test_a_packet_id_without_a_checksum_still_opens():

@@ -40,7 +40,7 @@ ReadShard = Callable[[Sequence[bytes]], AsyncIterator[list[Pair]]]
 TOPICS: Final = {sections.MQTT_SESSIONS: MQTT_SESSIONS_TOPIC, sections.MQTT_RETAINED: MQTT_RETAINED_TOPIC}
 _COUNTED: Final = {sections.MQTT_SESSIONS: "mqtt_sessions", sections.MQTT_RETAINED: "retained_messages"}
 _OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.CHUNK)
-_NOT_SAVED: Final = (records.GARBAGE, records.PRODUCER, records.PACKET_ID)
+_NOT_SAVED: Final = (records.GARBAGE, records.PRODUCER, records.PACKET_ID, records.WILL_AUTHOR)
 _KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind not in _NOT_SAVED)
 
 
@@ -235,7 +235,8 @@ class MqttRestore:
                 elif (record := translation.translate(key, decode_record(key, value))) is not None:
                     counts[_COUNTED[name]] += key[:1] in (records.SESSION, records.RETAINED)
                     self.expired_count += sum(is_expired(entry, wall_ms) for entry in _entries(record))
-                    await importer.add(shard, [(key, encode_record(record))], header=header)
+                    stored = record.stored() if isinstance(record, RetainedRecord) else record
+                    await importer.add(shard, [(key, encode_record(stored))], header=header)
             await importer.flush()
             for mark in marks:
                 complete = encode_record(mark._replace(stage="complete"))

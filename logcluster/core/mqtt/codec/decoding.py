@@ -185,7 +185,11 @@ def _filters(cursor: Cursor, kind: int, version: int) -> p.Subscribe | p.Unsubsc
     subscriptions = []
     while cursor.has_more:
         if len(filters) == FILTERS_MAX:
-            raise MqttError(Reason.QUOTA_EXCEEDED, f"the packet has more than {FILTERS_MAX} topic filters")
+            raise MqttError(
+                Reason.QUOTA_EXCEEDED,
+                f"the packet has more than {FILTERS_MAX} topic filters",
+                "mqtt_filters_per_packet",
+            )
         filters.append(cursor.encoded_text())
         if kind == p.SUBSCRIBE:
             subscriptions.append(_subscription(filters[-1], cursor.byte(), identifier, version))

@@ -125,7 +125,11 @@ def read_properties(cursor: Cursor, kind: int) -> PropertyMap:
             found[identifier].append(value)
         else:
             name = Property(identifier).name
-            raise MqttError(Reason.QUOTA_EXCEEDED, f"property {name} occurs more than {USER_PROPERTIES_MAX} times")
+            raise MqttError(
+                Reason.QUOTA_EXCEEDED,
+                f"property {name} occurs more than {USER_PROPERTIES_MAX} times",
+                "mqtt_user_properties",
+            )
     return found
 
 

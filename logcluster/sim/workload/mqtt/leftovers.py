@@ -13,7 +13,10 @@ from logcluster.node.mqtt_sessions import MqttSessions
 from logcluster.sim.world import World
 
 _OF_SHARDS: Final = frozenset({records.CURSORS, records.LINE, records.MAPS})
-_OF_SESSIONS: Final = frozenset({records.SESSION, records.SUBSCRIPTION, records.INBOX, records.PRODUCER})
+_OF_SESSIONS: Final = frozenset(
+    {records.SESSION, records.SUBSCRIPTION, records.INBOX, records.PRODUCER, records.WILL_AUTHOR}
+)
+_POOLS: Final = ("mqtt_sessions", "mqtt_qos2", "mqtt_deliveries", "mqtt_queued", "mqtt_requests")
 
 
 def queued(world: World) -> list[str]:
@@ -36,12 +39,13 @@ def remaining(world: World) -> list[str]:
         component = node.components.require(MqttSessions)
         found += [f"{name} {what}" for what in _stored(node, _OF_SHARDS)]
         counts = {"listener attachments": component.requests.links.attachment_count}
+        counts |= {f"bytes in pool {pool}": component.requests.environment.pools[pool].used_bytes for pool in _POOLS}
         for index, listeners in component.host.served.items():
             sessions = listeners.shard.sessions
             counts |= {
                 f"sessions in shard {index}": len(sessions.by_client_id),
                 f"connections in shard {index}": sessions.connected_count + len(sessions.orphans),
-                f"bytes of subscriptions in shard {index}": sessions.index.size_bytes,
+                f"subscriptions in shard {index}": sessions.index.count,
                 f"readers in shard {index}": sum(len(link.attached) for link in listeners._links.values()),
                 f"takeovers in shard {index}": len(listeners.shard.evictions.pending),
             }
