@@ -15,6 +15,7 @@ from logcluster.broker.relay.relay import BrokerRelay, RelayEnvironment
 from logcluster.broker.requests.route_rights import RouteRights
 from logcluster.core.amqp.dead_letters import dead_letter
 from logcluster.metrics.exposition import Sink
+from logcluster.model.ids import TopicId
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
@@ -75,6 +76,12 @@ class RelayComponent(Component):
         self.pending_sizes: list[Callable[[], int]] = []
         catalog.watch(self.relay)
         queues.host.route_with(self.relay.dead_letters)
+
+        def creator_of(topic_id: TopicId) -> str:
+            queue = catalog.view.queue_of_topic(topic_id)
+            return "" if queue is None else catalog.creator_of(queue)
+
+        queues.host.environment.creator_of = creator_of
 
     def add_services(self, server: RpcServer) -> None:
         servicer = LightQueueServicer(self.relay.light_queues)

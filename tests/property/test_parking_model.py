@@ -249,3 +249,21 @@ def test_a_worker_can_settle_a_record_whose_recall_was_not_stored():
     partition.load()
     partition.settle(5)
     assert partition.core.is_finished(5)
+
+
+@pytest.mark.parametrize("has_failed_write", [False, True])
+def test_a_record_that_is_recalled_before_its_parking_is_stored_is_not_removed(has_failed_write):
+    partition = Partition([None] * 3, [10_000] * 3)
+    core = partition.core
+    core.parking.is_enabled = False
+    partition.read()
+    partition.write()
+    core.parking.is_enabled = True
+    assert core.parking.sweep(WALL_MS)
+    if has_failed_write:
+        core.take_change()
+    partition.wait(10_000)
+    if has_failed_write:
+        core.on_not_written()
+    change = core.take_change()
+    assert [one.offset for one in change.records if one.offset not in change.removed_offsets] == [0, 1, 2]

@@ -54,6 +54,11 @@ class QueueBudget:
         self._records.add(self.owner, sign * self._size_bytes)
         self._workers.add(self.owner, sign * self._loaded_bytes)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether `check` has nothing to undo."""
+        return not (self._size_bytes or self.reached_limit) and self._peak_bytes <= SHRUNK_SIZE_BYTES_MIN
+
     def close(self) -> None:
         self._add(-1)
         self.reached_limit, self._consumer = "", str

@@ -303,38 +303,44 @@ class LogReader:
             batch = await self._cut(stored)
             if self._is_over:
                 return
-            cut = batch.cut
             if core.priorities is not None and not await self._scan_read(core, core.priorities, batch):
                 return
-            begin = bisect_left(cut.offsets, core.read_offset)
-            parked_count, end, next_offset, delays = core.parked.count, None, cut.header.next_offset, cut.delays
-            expiries, graced = self._expiry.of_unread(cut, core)
-            if len(cut.offsets) > begin + THROTTLED_COUNT and self._is_short_of_memory(core):
-                next_offset = cut.offsets[end := begin + THROTTLED_COUNT]
-                expiries = [item for item in expiries if item[0] < next_offset]
-                delays = [item for item in delays if item[0] < next_offset]
-            core.add(
-                cut.offsets[begin:end],
-                cut.key_hashes[begin:end],
-                next_offset=next_offset,
-                expiries=expiries,
-                delays=delays,
-                wall_ms=self._environment.clock.now_ms() if cut.delays else 0,
-            )
-            batch.waiting_count -= core.parked.count - parked_count
-            if batch.waiting_count > 0:
-                self.window.add(batch)
-            core.expire_after_delivery(graced)
-            self._on_records()
-            if end is not None:
+            self._add(core, batch)
+            if core.read_offset < batch.cut.header.next_offset:
                 return  # the next read begins with the rest of this batch
         if not self._is_over and core.read_offset < read.next_offset:
             core.add((), (), next_offset=read.next_offset)
             self._on_records()
 
-    def _is_short_of_memory(self, core: QueuePartitionState) -> bool:
-        self.charge(core)  # many queues may have begun to read at once
-        return core.pressure >= Pressure.SHORT
+    def _add(self, core: QueuePartitionState, batch: HeldBatch) -> None:
+        """Give the queue a batch. If memory is short, it takes slices for as long as it has room."""
+        cut, parked_count = batch.cut, core.parked.count
+        begin, delays = bisect_left(cut.offsets, core.read_offset), cut.delays
+        expiries, graced = self._expiry.of_unread(cut, core)
+        wall_ms = self._environment.clock.now_ms() if delays else 0
+        if len(cut.offsets) > begin + THROTTLED_COUNT:
+            self.charge(core)  # many queues may have begun to read at once
+        while (end := begin + THROTTLED_COUNT) < len(cut.offsets) and core.pressure >= Pressure.SHORT:
+            first, stop = (cut.offsets[begin],), (cut.offsets[end],)
+            core.add(
+                cut.offsets[begin:end],
+                cut.key_hashes[begin:end],
+                next_offset=cut.offsets[end],
+                expiries=expiries[bisect_left(expiries, first) : (expiry_count := bisect_left(expiries, stop))],
+                delays=delays[bisect_left(delays, first) : bisect_left(delays, stop)],
+                wall_ms=wall_ms,
+            )
+            begin, expiries = end, expiries[expiry_count:]
+            if not core.room():
+                break
+        else:
+            offsets, keys, next_offset = cut.offsets[begin:], cut.key_hashes[begin:], cut.header.next_offset
+            core.add(offsets, keys, next_offset=next_offset, expiries=expiries, delays=delays, wall_ms=wall_ms)
+        batch.waiting_count -= core.parked.count - parked_count
+        if batch.waiting_count > 0:
+            self.window.add(batch)
+        core.expire_after_delivery(graced)
+        self._on_records()
 
     async def _scan_read(self, core: QueuePartitionState, priorities: Priorities, batch: HeldBatch) -> bool:
         """Scan a batch that the queue is about to read. Return False if the queue must not read it now."""

@@ -349,7 +349,7 @@ class QueuePartitionDriver:
         self.reader.follow_queue()
         if self._copier is not None:
             self._copier.retry_postponed()
-        if (core := self.core) is not None:
+        if (core := self.core) is not None and not (core.is_empty and self.budget.is_idle):
             self._allow_parking(core)
             if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count or core.pressure:
                 self._touch()

@@ -26,6 +26,7 @@ SOON_MS: Final = 2_000
 SOON_COUNT_MAX: Final = 8
 """This many records that are due soon leave a page early, which saves writing it again for each."""
 PAGES_AT_ONCE_MAX: Final = 16
+EXPIRED_PAGES_AT_ONCE_MAX: Final = 2
 PARKED_AT_ONCE_MAX: Final = 25_000
 
 
@@ -153,15 +154,18 @@ class Parking:
         """End parked records that have expired, and recall as many available ones as workers will soon need."""
         parked = self._backlog.parked
         parked.wall_ms = wall_ms
+        for _ in range(EXPIRED_PAGES_AT_ONCE_MAX):
+            if self._read_ahead.has_many_tracked or (number := parked.expiring.take(wall_ms)) is None:
+                break
+            self._expire(number, wall_ms)
         for _ in range(PAGES_AT_ONCE_MAX):
-            if self._read_ahead.has_many_tracked:
-                return
-            if (number := parked.expiring.take(wall_ms)) is not None:
-                self._expire(number, wall_ms)
-            elif self._has_room() and (number := parked.due.take(wall_ms)) is not None:
-                self._recall(number, wall_ms)
-            else:
-                return
+            if (
+                self._read_ahead.has_many_tracked
+                or not self._has_room()
+                or (number := parked.due.take(wall_ms)) is None
+            ):
+                break
+            self._recall(number, wall_ms)
 
     def _expire(self, number: int, wall_ms: int) -> None:
         backlog = self._backlog

@@ -276,6 +276,11 @@ class QueuePartitionState:
     # Memory.
 
     @property
+    def is_empty(self) -> bool:
+        """Whether all records that were read are finished."""
+        return not (self._backlog.resident_count or self.parked.count)
+
+    @property
     def size_bytes(self) -> int:
         return records_size_bytes(self._backlog, self._locks)
 

@@ -45,8 +45,10 @@ def run(scenario):
 
 def test_records_in_flight_stop_at_the_share_and_none_is_lost():
     async def scenario(scene):
-        pool, queue = scene.shrink("queue_records", 100_000), await scene.create("q")
-        await scene.send("q", range(450))
+        pool, queue = scene.shrink("queue_records", 10**6), await scene.create("q")
+        pool.add("a", 900_000)
+        await scene.send("q", range(250))
+        await scene.send("q", range(250, 450))
         first, second, other = (LeasedQueue(name, queue.topic, queue.topic_id, name[0]) for name in ("a1", "a2", "b"))
         assert len(await scene.lease(first)) == 450
         await scene.world.sleep_ms(1_000)
@@ -62,8 +64,35 @@ def test_records_in_flight_stop_at_the_share_and_none_is_lost():
             await scene.leases("delete", second, [record.receipt for record in records])
             records = await scene.lease(second)
         assert offsets == list(range(450))
+        pool.add("a", -900_000)
         await scene.ask("delete", "q")
         await scene.wait(lambda: not pool.used_bytes)
+
+    run(scenario)
+
+
+def test_a_named_queue_is_charged_to_its_creator():
+    async def scenario(scene):
+        scene.pools.has_shares = lambda: True
+        await scene.ask("create", "q", {}, {}, caller=Caller("ann", "sqs", "127.0.0.1", ""))
+        await scene.send("q", range(200))
+        await scene.receive("q")
+        await scene.world.sleep_ms(1_000)
+        assert scene.pools["queue_records"].held_by("ann") == scene.pools["queue_records"].used_bytes > 100_000
+
+    run(scenario)
+
+
+def test_a_queue_that_is_short_of_memory_delivers_past_its_delays():
+    async def scenario(scene):
+        scene.shrink("queue_records", 10**6).add("", 10**6)
+        scene.pools["queue_records"].add("anonymous", 10**6)
+        await scene.create("q")
+        messages = [NewMessage(b"%d" % number, delay_s=3 if number % 3 else 0) for number in range(750)]
+        await scene.messages("send", "q", messages)
+        assert await scene.drain("q") == list(range(0, 750, 3))
+        await scene.world.sleep_ms(3_000)
+        assert sorted(await scene.drain("q")) == [number for number in range(750) if number % 3]
 
     run(scenario)
 
