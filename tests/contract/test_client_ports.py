@@ -99,11 +99,13 @@ def clause(ports=PORTS, *, brokers=1, starts=True):
             async def main():
                 if starts:
                     await broker.start()
-                await script(broker, **fixtures)
-                for transport in list(broker.world.network._transports):
-                    if transport.source == "127.0.0.1":
-                        transport.abort()
-                await asyncio.sleep(0.1)
+                try:
+                    await script(broker, **fixtures)
+                finally:
+                    for transport in list(broker.world.network._transports):
+                        if transport.source == "127.0.0.1":
+                            transport.abort()
+                    await asyncio.sleep(0.1)
 
             broker.world.run(main)
 
