@@ -12,8 +12,7 @@ from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.errors import AmqpError, precondition_failed
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.relay.pacing import COPY_OVERHEAD_BYTES
-from logcluster.broker.relay.ports import Confirmation
+from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication, has_expiration
 from logcluster.model.errors import DiskFull, QueueFull, ShuttingDown

@@ -15,8 +15,6 @@ from logcluster.model.limits import KIB
 from logcluster.runtime.clock import Clock
 
 SMALL_BYTES_MAX: Final = 64 * KIB
-COPY_OVERHEAD_BYTES: Final = 3 * KIB
-"""What a caller adds to a message's size for its routing key and its batch."""
 POLL_MS: Final = 5
 """Several publishers release the pool's memory, so the first waiter of each user polls."""
 

@@ -14,6 +14,8 @@ from logcluster.model.routing.messages import Delivered, Message
 
 BODY_SIZE_BYTES_MAX: Final = BATCH_SIZE_BYTES_MAX - 192 * KIB
 """The largest body that a listener should accept. The rest of a batch is for properties and dead-letter history."""
+COPY_OVERHEAD_BYTES: Final = 3 * KIB
+"""What a caller of `Pacing` adds to a message's size for its routing key and its batch."""
 
 Outcome: TypeAlias = Literal["ack", "requeue", "reject"]
 Confirmation: TypeAlias = "asyncio.Future[LogClusterError | None]"

@@ -16,8 +16,9 @@ from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.broker.relay.carriers import Carrier, light_name
 from logcluster.broker.relay.dead_letters import DeadLetterRouter, MakeLetter
 from logcluster.broker.relay.light_queues import LightQueues, light_key, not_found
-from logcluster.broker.relay.pacing import COPY_OVERHEAD_BYTES, Pacing
+from logcluster.broker.relay.pacing import Pacing
 from logcluster.broker.relay.ports import (
+    COPY_OVERHEAD_BYTES,
     Confirmation,
     Consumer,
     ConsumerOptions,

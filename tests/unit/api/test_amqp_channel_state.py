@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from logcluster.api.amqp.confirms import Confirms
-from logcluster.api.amqp.errors import AmqpError
+from logcluster.api.amqp.errors import AmqpError, amqp_error
 from logcluster.api.amqp.gate import DISK_RETRY_MS, PublishGate
 from logcluster.api.amqp.methods import Connection, decode
 from logcluster.api.amqp.prefetch import Prefetch
 from logcluster.api.amqp.unsettled import Unsettled
+from logcluster.model.errors import CoordinatorNotAvailable, RequestTimedOut
 
 
 def test_confirms_are_coalesced_but_never_cover_an_open_message() -> None:
@@ -80,3 +81,7 @@ async def test_a_full_disk_blocks_and_a_quota_only_delays() -> None:
     await gate.wait()
     assert clock.time_ms == 300 + DISK_RETRY_MS
     assert [type(decode(frame[7:-1])) for frame in sent] == [Connection.Blocked, Connection.Unblocked]
+
+
+def test_an_unavailable_cluster_closes_the_connection_with_a_code_that_clients_retry():
+    assert [amqp_error(error).code for error in (CoordinatorNotAvailable(), RequestTimedOut())] == [320, 320]
