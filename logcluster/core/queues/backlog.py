@@ -474,7 +474,7 @@ class Backlog:
 
     def move_delays(self, by_ms: int) -> None:
         """The wall clock was set ahead by so much, or back."""
-        self.parked.retime(lambda row: by_ms if by_ms < 0 or row.delivery_count else 0)
+        self.parked.retime(lambda row: by_ms if row.delivery_count else min(by_ms, 0))
         for history in self.delivery_states.kept.values():
             # Before the first delivery, the time is the record's own, which no jump may postpone.
             if history.not_before_ms and (by_ms < 0 or history.delivery_count):
