@@ -49,10 +49,12 @@ class Client(_Connection):
 class Scene(Teams):
     async def play(self, script):
         self.clients = []
-        await super().play(script)
-        for client in self.clients:
-            client.close()
-        await self.world.sleep_ms(500)
+        try:
+            await super().play(script)
+        finally:
+            for client in self.clients:
+                client.close()
+            await self.world.sleep_ms(500)
         for via, machine in self.nodes.items():
             for name in ("amqp_channels", "amqp_commands", "amqp_messages", "unconfirmed_messages"):
                 assert machine.node is None or self.pool(name, via).used_bytes == 0, name
