@@ -134,8 +134,14 @@ async def try_all_ways(teams):
             assert (forged, record.key, dict(record.headers)["own"]) == ([], b"secret", b"kept"), (topic, name)
 
 
-test_no_way_in_supplies_a_vouched_header = with_teams()(try_all_ways)
-test_that_also_holds_without_validation = with_teams(**{"broker.validate_records": False})(try_all_ways)
+@with_teams()
+async def test_no_way_in_supplies_a_vouched_header(teams):
+    await try_all_ways(teams)
+
+
+@with_teams(**{"broker.validate_records": False})
+async def test_that_also_holds_without_validation(teams):
+    await try_all_ways(teams)
 
 
 def test_listeners_escape_the_headers_of_every_protocol():

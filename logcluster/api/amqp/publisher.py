@@ -85,10 +85,8 @@ class Publisher:
         context, exchange = self._context, incoming.exchange
         now_ms = stamp_ms(context.listener.clock) if has_expiration(incoming.properties) else 0
         publication = Publication(exchange, incoming.routing_key, incoming.properties, incoming.body, now_ms)
-        if (user_id := publication.user_id) is not None and user_id != context.user_name:
-            raise precondition_failed(
-                f"user_id property set to '{user_id}' but authenticated user was '{context.user_name}'"
-            )
+        if publication.user_id is not None:
+            context.session.check_sender(publication.user_id, context.user_name)
         if publication.reply_to == REPLY_QUEUE:
             if (address := self._reply_address()) is None:
                 raise precondition_failed(f"fast reply consumer does not exist; consume from '{REPLY_QUEUE}' first")

@@ -334,6 +334,14 @@ class RoutingSession:
         """Wait until the view is current."""
         await self._catalog.ready()
 
+    def check_sender(self, user_id: str, user_name: str) -> None:
+        """Refuse a message whose `user_id` is not the name with which its connection logged in."""
+        if user_id != user_name:
+            self._access.audit_refusal(self.caller, "publish_as", user_id)
+            raise PreconditionFailed(
+                f"user_id property set to '{user_id}' but authenticated user was '{user_name}'", hint=""
+            )
+
     def route(self, exchange: str, routing_keys: Sequence[str], headers: Callable[[], Table]) -> Sequence[NamedQueue]:
         """Authorize a publication and return its queues.
 

@@ -126,6 +126,19 @@ def test_an_operation_needs_each_of_its_permissions_and_no_other(secured, name):
         operation(channel)
     if rights[:2] == OWN:
         secured.channel_with(on(DELETE, "own")).queue_delete("own")
+    if name == "bind":  # the binding would refuse ann's later messages
+        secured.root.channel().queue_unbind("q", "ex", "a")
+
+
+def test_the_user_id_must_name_the_publisher(secured):
+    channel = secured.channel_with(on(WRITE, "ex"))
+    channel.basic_publish("ex", "", b"", pika.BasicProperties(user_id="ann"))
+    with pytest.raises(ChannelClosedByBroker) as refused:
+        channel.basic_publish("ex", "", b"", pika.BasicProperties(user_id="root"))
+    assert refused.value.args == (
+        406,
+        "PRECONDITION_FAILED - user_id property set to 'root' but authenticated user was 'ann'",
+    )
 
 
 def test_a_virtual_host_must_exist_once_there_are_users(secured):
