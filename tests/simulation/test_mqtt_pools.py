@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from support.sim.mqtt_sessions import Device, MqttCluster
 
-from logcluster.broker.mqtt import retained
+from logcluster.broker.mqtt import retained, writer
 from logcluster.client.client import Client
 from logcluster.core.mqtt import records, retained as retained_core
 from logcluster.core.mqtt.messages import Properties, Publication
@@ -179,6 +179,17 @@ async def test_stalled_clients_hold_only_their_share_and_lose_nothing(cluster):
         device.call(device.on_outgoing)
     await cluster.wait(lambda: all(device.payloads == payloads for device in stalled))
     await cluster.wait(lambda: not cluster.pools["mqtt_deliveries"].used_bytes)
+
+
+@with_users()
+async def test_a_shard_at_its_memory_limit_does_not_wait_for_the_next_write_to_the_store(cluster):
+    cluster.monkeypatch.setattr(writer, "UNSTORED_BYTES_MAX", 10_000)
+    device = await cluster.connect("device")
+    await device.subscribe("t")
+    for count in range(1, 6):
+        await device.publish("t", bytes(20_000))
+        await cluster.world.sleep_ms(100)
+        assert len(device.packets) == count
 
 
 @with_users({"queued": 20_000})

@@ -43,7 +43,7 @@ class Shard:
         self.leader: ShardLeader | None = None
         self._environment = environment
         self._clock = environment.clock
-        self._has_begun = asyncio.Event()
+        self._is_urgent = asyncio.Event()
         """A leadership has, since the last piece was read."""
 
     @property
@@ -80,7 +80,7 @@ class Shard:
 
     def _begin(self, leadership: Leadership) -> ShardLeader:
         self.leader = ShardLeader(leadership, self.standby, self._environment)
-        self._has_begun.set()
+        self._is_urgent.set()
         return self.leader
 
     async def _step(self) -> None:
@@ -110,13 +110,17 @@ class Shard:
         finally:
             self.partition.replica.readers.pop(woken, None)
 
+    def store_now(self) -> None:
+        """End the current pause between writes to the store, because the leader waits for it."""
+        self._is_urgent.set()
+
     async def _gather(self) -> None:
         """Let more records come, unless this broker leads by now; all shards go on at once, and share a write."""
-        self._has_begun.clear()
+        self._is_urgent.clear()
         pause_ms = STANDBY_PAUSE_MS - self._clock.monotonic_ms() % STANDBY_PAUSE_MS
         with suppress(TimeoutError):
             async with asyncio.timeout(pause_ms / 1000):
-                await self._has_begun.wait()
+                await self._is_urgent.wait()
 
     # -- what the leader is asked --------------------------------------------------------------------------------
 

@@ -25,7 +25,7 @@ Found = TypeVar("Found")
 Pairs = Iterator[tuple[bytes, bytes]]
 
 UNCOMMITTED_BYTES_MAX: Final = 1 * MIB
-UNSTORED_BYTES_MAX: Final = 64 * MIB
+UNSTORED_BYTES_MAX: Final = 8 * MIB
 """Above either limit, `room` waits."""
 ROOM_POLL_MS: Final = 20
 PAGE_BYTES: Final = 256 * KIB
@@ -90,6 +90,7 @@ class ShardWriter:
         if self.journal.size_bytes >= UNCOMMITTED_BYTES_MAX:
             await self.committed()
         while self._unstored_bytes >= UNSTORED_BYTES_MAX:
+            self.shard.store_now()
             await self._clock.sleep_ms(ROOM_POLL_MS)
             self.note_stored()
 
