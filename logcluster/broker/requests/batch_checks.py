@@ -8,12 +8,13 @@ decompressed batches by count.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from logcluster.broker.replication.replica import Replica
+from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import LogClusterError, MessageTooLarge, Overloaded, UnknownServerError
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB, UNCHECKED_BATCHES_SIZE_BYTES_MAX
@@ -74,6 +75,7 @@ class _Waiting(NamedTuple):
     prepare: Prepare
     go_on: GoOn
     size_bytes: int
+    user: str
 
 
 class BatchChecks:
@@ -92,6 +94,7 @@ class BatchChecks:
         """Whose batches wait."""
         self._waiting_size_bytes = 0
         self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
+        self._waiting_by_user: Counter[str] = Counter()
         self._huge = asyncio.Semaphore(1)
 
     def is_busy(self, replica: Replica, producer_id: int) -> bool:
@@ -146,6 +149,7 @@ class BatchChecks:
         go_on: GoOn,
         *,
         size_bytes: int,
+        user: str,
         waiting_size_bytes_max: int | None = None,
     ) -> None:
         """Call `go_on` once with what `prepare` gives, behind everything of this producer that waits already.
@@ -159,11 +163,13 @@ class BatchChecks:
         """
         if waiting_size_bytes_max is None:
             waiting_size_bytes_max = UNCHECKED_BATCHES_SIZE_BYTES_MAX
+        if user != ANONYMOUS and 8 * self._waiting_by_user[user] > waiting_size_bytes_max:
+            waiting_size_bytes_max -= waiting_size_bytes_max // 4  # the rest is for users who have little waiting
         if self._waiting_size_bytes and self._waiting_size_bytes + size_bytes > waiting_size_bytes_max:
             probe("produce.too_much_unchecked")
             raise Overloaded("too many batches are waiting to be appended", size_bytes=self._waiting_size_bytes)
-        self._waiting_size_bytes += size_bytes
-        waiting = _Waiting(prepare, go_on, size_bytes)
+        self._count(user, size_bytes)
+        waiting = _Waiting(prepare, go_on, size_bytes, user)
         queue = self.queues.get(producer)
         if queue is not None:
             probe("produce.waited_for_earlier_batch")
@@ -172,19 +178,25 @@ class BatchChecks:
         self.queues[producer] = queue = deque((waiting,))
         self._scope.spawn(self._work_off(producer, queue), name=f"check-{producer.partition}")
 
+    def _count(self, user: str, size_bytes: int) -> None:
+        self._waiting_size_bytes += size_bytes
+        if held_bytes := self._waiting_by_user.pop(user, 0) + size_bytes:
+            self._waiting_by_user[user] = held_bytes
+
     async def _work_off(self, producer: ProducerPartition, queue: deque[_Waiting]) -> None:
         try:
             while queue:
-                prepare, go_on, size_bytes = queue[0]
+                prepare, go_on, size_bytes, user = queue[0]
                 outcome = await _outcome(prepare)
                 queue.popleft()
-                self._waiting_size_bytes -= size_bytes
+                self._count(user, -size_bytes)
                 try:
                     go_on(outcome)
                 except Exception as error:  # noqa: BLE001 - the same
                     unexpected(error)
         finally:
-            self._waiting_size_bytes -= sum(waiting.size_bytes for waiting in queue)
+            for waiting in queue:
+                self._count(waiting.user, -waiting.size_bytes)
             del self.queues[producer]
 
     async def check(

@@ -281,7 +281,13 @@ class ProduceHandler:
             place.waiting.append((outcome, call, part, leader_epoch))
             return
         go_on = partial(self._go_on, partition, leader_epoch, call, part)
-        self._checks.later(producer_of(partition.replica, producer_id), outcome, go_on, size_bytes=size_bytes)
+        self._checks.later(
+            producer_of(partition.replica, producer_id),
+            outcome,
+            go_on,
+            size_bytes=size_bytes,
+            user=call.caller.principal,
+        )
         call.count += 1
 
     def _find_place(self, caller: Caller, item: NamesPartition, transactional_id: str) -> Place:
@@ -338,7 +344,12 @@ class ProduceHandler:
         go_on = partial(self._go_on, partition, leader_epoch, call, part)
         producer = producer_of(partition.replica, header.producer_id)
         self._checks.later(
-            producer, prepare, go_on, size_bytes=len(batch), waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX
+            producer,
+            prepare,
+            go_on,
+            size_bytes=len(batch),
+            user=call.caller.principal,
+            waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX,
         )
         call.count += 1
 

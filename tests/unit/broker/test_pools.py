@@ -1,9 +1,13 @@
 """Pools, their shares, and how refusals are reported."""
 
+import asyncio
+from unittest.mock import Mock
+
 import pytest
 
+from logcluster.broker.requests.batch_checks import BatchChecks
 from logcluster.core.rights.pools import Pool
-from logcluster.model.errors import LimitExceeded
+from logcluster.model.errors import LimitExceeded, Overloaded
 
 
 def fill(pool, user):
@@ -49,3 +53,17 @@ def test_an_account_releases_its_bytes_once():
     closed.add("user", -100)
     closed.close()
     assert pool.used_bytes == pool.held_by("user") == 7
+
+
+async def test_batches_that_wait_for_validation_leave_room_for_another_user():
+    checks = BatchChecks(disk=Mock(), turns=Mock(), is_deep=True)
+
+    def add(user):
+        checks.later(Mock(), asyncio.Event().wait, Mock(), size_bytes=25, user=user, waiting_size_bytes_max=100)
+
+    for _ in range(3):
+        add("first")
+    with pytest.raises(Overloaded):
+        add("first")
+    add("second")
+    await checks.close()
