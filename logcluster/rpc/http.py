@@ -168,7 +168,7 @@ class HttpEndpoint:
 
     async def _read_request(self, connection: h11.Connection, reader: asyncio.StreamReader) -> h11.Request | None:
         request: h11.Request | None = None
-        received_bytes = 0
+        received = b""
         while True:
             event = connection.next_event()
             if isinstance(event, h11.Request):
@@ -179,9 +179,14 @@ class HttpEndpoint:
                 return None
             elif event is h11.NEED_DATA:
                 data = await reader.read(4096)
-                received_bytes += len(data)
-                if received_bytes > REQUEST_SIZE_BYTES_MAX:
+                received += data
+                if len(received) > REQUEST_SIZE_BYTES_MAX:
                     raise h11.RemoteProtocolError("request too large", error_status_hint=413)
+                if request is None and b"\nhost:" not in received.lower():
+                    # h11 requires the header, but probes in shell scripts often omit it.
+                    start = len(received) - len(data)
+                    if (end := received.find(b"\n\r\n") + 1) >= max(start, 1):
+                        data = received[start:end] + b"Host:\r\n" + received[end:]
                 connection.receive_data(data)
 
     async def _refusal(self, request: h11.Request, writer: asyncio.StreamWriter) -> Refusal | None:

@@ -38,6 +38,7 @@ async def test_a_page_is_served_with_its_status(port: int) -> None:
     answer = await exchange(port, b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
     assert answer.startswith(b"HTTP/1.1 200")
     assert answer.endswith(b'{"ok": true}\n')
+    assert (await exchange(port, b"GET /livez HTTP/1.1\r\n\r\n")).startswith(b"HTTP/1.1 200")
     assert (await exchange(port, b"GET /readyz?x=1 HTTP/1.1\r\nHost: x\r\n\r\n")).startswith(b"HTTP/1.1 503")
 
 
