@@ -64,6 +64,8 @@ def coordinator_error_code(error: LogClusterError) -> int:
     Clients take numbers that they do not expect from one for final. So whatever else may pass has them look for the
     coordinator, and ask again.
     """
+    if isinstance(error, errors.LimitExceeded):
+        return errors.CoordinatorLoadInProgress.code  # a share frees up, but POLICY_VIOLATION is fatal in librdkafka
     if error.retriable and type(error) not in _KNOWN_OF_COORDINATORS:
         return errors.CoordinatorNotAvailable.code
     return error_code(error)

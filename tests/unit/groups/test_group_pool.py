@@ -4,10 +4,11 @@ import pytest
 from support.core.classic_bench import DELAY_MS, ClassicBench, subscription
 from support.core.group_bench import Bench
 
+from logcluster.api.kafka.errors import coordinator_error_code, membership_error_code
 from logcluster.core.coordinators.groups.requests import Subscription
 from logcluster.core.coordinators.groups.share_groups import ShareGroups, ShareHeartbeat
 from logcluster.core.rights.pools import Pool
-from logcluster.model.errors import LimitExceeded
+from logcluster.model.errors import CoordinatorLoadInProgress, LimitExceeded
 
 
 def exhaust(bench, user="full"):
@@ -81,3 +82,8 @@ def test_members_of_share_groups_count_until_they_expire():
     groups.forget(["a"])
     groups.expire(1_000)
     assert pool.used_bytes == 0
+
+
+@pytest.mark.parametrize("code_of", [coordinator_error_code, membership_error_code])
+def test_kafka_clients_are_told_to_retry(code_of):
+    assert code_of(LimitExceeded()) == CoordinatorLoadInProgress.code
