@@ -186,7 +186,10 @@ async def test_a_shard_at_its_memory_limit_does_not_wait_for_the_next_write_to_t
     cluster.monkeypatch.setattr(writer, "UNSTORED_BYTES_MAX", 10_000)
     device = await cluster.connect("device")
     await device.subscribe("t")
-    for count in range(1, 6):
+    for count in range(1, 9):
+        if count == 6:  # as during a backup
+            shard = cluster.shards()[0].writer.shard
+            cluster.call(0, shard.standby.limit_to, shard.partition.high_watermark)
         await device.publish("t", bytes(20_000))
         await cluster.world.sleep_ms(100)
         assert len(device.packets) == count

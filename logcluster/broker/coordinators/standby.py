@@ -40,6 +40,10 @@ class Standby:
         self.partition.replica.wake_readers()
 
     @property
+    def is_limited(self) -> bool:
+        return self._limit_offset is not None
+
+    @property
     def is_behind(self) -> bool:
         """Is there something committed that the store does not have?"""
         return self.position.next_offset < self.partition.high_watermark

@@ -27,6 +27,8 @@ Pairs = Iterator[tuple[bytes, bytes]]
 UNCOMMITTED_BYTES_MAX: Final = 1 * MIB
 UNSTORED_BYTES_MAX: Final = 8 * MIB
 """Above either limit, `room` waits."""
+BACKUP_FACTOR: Final = 8
+"""Raises `UNSTORED_BYTES_MAX` while a backup holds the store, so that deliveries continue."""
 ROOM_POLL_MS: Final = 20
 PAGE_BYTES: Final = 256 * KIB
 PAGE_KEYS: Final = 500
@@ -89,7 +91,7 @@ class ShardWriter:
         """Wait until bulk work may add more changes. Cancellation: atomic."""
         if self.journal.size_bytes >= UNCOMMITTED_BYTES_MAX:
             await self.committed()
-        while self._unstored_bytes >= UNSTORED_BYTES_MAX:
+        while self._unstored_bytes >= UNSTORED_BYTES_MAX * (BACKUP_FACTOR if self.shard.standby.is_limited else 1):
             self.shard.store_now()
             await self._clock.sleep_ms(ROOM_POLL_MS)
             self.note_stored()
