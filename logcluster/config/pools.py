@@ -28,6 +28,8 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for the cluster's recurring schedules, on their coordinator. Each takes about 2 KB plus its record."""
     queue_records_bytes_max: Dynamic[PoolBytes] = 144 * MIB
     """Memory for the state of the records that queues have read ahead, delayed or in flight."""
+    queue_bodies_bytes_max: Dynamic[PoolBytes] = 64 * MIB
+    """Memory for the records that queues are putting into responses or dead letters. Beyond it, large ones wait."""
     queue_workers_bytes_max: Dynamic[PoolBytes] = 64 * MIB
     """Memory for queue sessions, long polls for leases, and the queue partitions that they load."""
     message_ids_bytes_max: Dynamic[PoolBytes] = 64 * MIB

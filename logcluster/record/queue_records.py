@@ -55,7 +55,13 @@ class CutBatch(NamedTuple):
     delays: Sequence[tuple[int, int, int]] = ()
 
 
-def cut_batch(data: bytes, header: BatchHeader, *, finds_delays: bool = True) -> CutBatch:
+def cut_batch(
+    data: bytes,
+    header: BatchHeader,
+    *,
+    finds_delays: bool = True,
+    size_bytes_max: int = DECOMPRESSED_BATCH_SIZE_BYTES_MAX,
+) -> CutBatch:
     """Cut the batch `data`, whose checksum was looked at.
 
     Raises:
@@ -65,12 +71,13 @@ def cut_batch(data: bytes, header: BatchHeader, *, finds_delays: bool = True) ->
     """
     if header.codec is not Compression.NONE:
         payload = memoryview(data)[HEADER_SIZE_BYTES:]
-        records = decompress(header.codec, payload, size_bytes_max=DECOMPRESSED_BATCH_SIZE_BYTES_MAX)
+        records = decompress(header.codec, payload, size_bytes_max=size_bytes_max)
         header = header._replace(attributes=header.attributes & ~CODEC_MASK)
         attributes = header.attributes.to_bytes(2, "big", signed=True)
         data = b"".join(
             (data[:ATTRIBUTES_POSITION], attributes, data[ATTRIBUTES_POSITION + 2 : HEADER_SIZE_BYTES], records)
         )
+        del records  # or a large batch would be in memory three times
     count = header.record_count
     if not count:
         return CutBatch(header, (), [], (), [])

@@ -7,7 +7,7 @@ from pamqp.header import ContentHeader, ProtocolHeader
 from support.sim.teams import ANN, BOB, PASSWORD, ROOT, SETTINGS, Teams
 
 from logcluster.broker.catalog import client as catalog_client, writer
-from logcluster.broker.queues import log_reader, window
+from logcluster.broker.queues import bodies, log_reader, window
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.errors import Disconnected, LimitExceeded, Overloaded
@@ -262,7 +262,7 @@ async def test_large_records_of_many_queues_are_read_a_few_at_a_time_and_not_all
         ann.send(Basic.Qos(prefetch_count=1), Basic.Consume(queue=name), channel=number)
     await scene.world.sleep_ms(2_000)
     assert len(ann.arrived(Basic.Deliver)) == 8
-    assert max(samples)[0] == window.LARGE_READS_MAX and max(size for _, size in samples) <= 1_000_000
+    assert max(samples)[0] == bodies.LARGE_READS_MAX - 1 and max(size for _, size in samples) <= 1_000_000
 
 
 @with_pools(brokers=3, definitions=100_000)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, cast
 
 from logcluster.broker.queues import waiting
+from logcluster.broker.queues.bodies import Reservation, response_size_bytes
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
@@ -39,8 +40,17 @@ class LeaseLeader:
     async def start(self, request: pb.StartLeasesRequest, timeout_ms: int) -> pb.StartLeasesResponse:
         """Lease records. Cancellation: they stay leased only if the request has an attempt ID."""
         self._queues.environment.on_lease_request(request.queue.group, 0)
-        queue, core = await self._caught_up(request.queue, request.count_max, timeout_ms)
-        count = min(request.count_max, max(1, RESPONSE_SIZE_BYTES_MAX // queue.record_size_bytes))
+        queue, _ = await self._caught_up(request.queue, request.count_max, timeout_ms)
+        # Waiting for memory comes first, so that it does not shorten the leases.
+        async with queue.reader.reserve(request.count_max, RESPONSE_SIZE_BYTES_MAX) as reservation:
+            return await self._lease(queue, request, reservation, timeout_ms)
+
+    async def _lease(
+        self, queue: QueuePartitionDriver, request: pb.StartLeasesRequest, reservation: Reservation, timeout_ms: int
+    ) -> pb.StartLeasesResponse:
+        core, pools = await queue.require_core(timeout_ms=timeout_ms), self._queues.environment.pools
+        size_bytes_max = response_size_bytes(pools["connection_buffers"], request.queue.user, RESPONSE_SIZE_BYTES_MAX)
+        count = min(request.count_max, max(1, size_bytes_max // queue.record_size_bytes))
         if queue.is_holding_back:
             count = 0
         wall_ms = self._clock.now_ms()
@@ -50,7 +60,6 @@ class LeaseLeader:
         if not leases:
             response.is_at_limit = not core.has_in_flight_room
             if response.is_at_limit:
-                pools = self._queues.environment.pools
                 limit = pools["queue_records"].limit if core.is_throttled else "queue.in.flight.max"
                 pools.report(limit, request.queue.user)
             return response
@@ -58,7 +67,9 @@ class LeaseLeader:
         by_offset = {lease.offset: lease for lease in leases}
         try:
             portions, _, _ = await queue.reader.take(list(by_offset))
-            sent = _fill(response.records, portions, by_offset)
+            sent, size_bytes = _fill(response.records, portions, by_offset)
+            portions.clear()
+            reservation.resize(size_bytes)
             if len(sent) < len(leases):
                 core.leases.give_back(sorted(set(leases).difference(sent)))
             await _keep(queue, timeout_ms)
@@ -112,7 +123,8 @@ class LeaseLeader:
         core.expire(self._clock.monotonic_ms(), self._clock.now_ms())
         queue.touch()
         visible = {lease.offset: lease for lease in core.leases.visible(request.count_max)}
-        portions, _ = await queue.reader.look(sorted(visible), RESPONSE_SIZE_BYTES_MAX)
+        async with queue.reader.reserve(len(visible), RESPONSE_SIZE_BYTES_MAX):
+            portions, _ = await queue.reader.look(sorted(visible), RESPONSE_SIZE_BYTES_MAX)
         response = pb.PeekVisibleResponse(offsets=visible)
         _fill(response.records, portions, visible)
         return response
@@ -169,16 +181,21 @@ async def _keep(queue: QueuePartitionDriver, timeout_ms: int) -> None:
         raise RequestTimedOut("the leases were not stored before the timeout; they may still take effect") from None
 
 
-def _fill(records: pb.LeasedBatches, portions: Sequence[Portion], leases: Mapping[int, Lease]) -> list[Lease]:
-    """Add as many records to a response as fit, and return their leases."""
+def _fill(
+    records: pb.LeasedBatches, portions: Sequence[Portion], leases: Mapping[int, Lease]
+) -> tuple[list[Lease], int]:
+    """Add as many records to a response as fit, and return their leases and their size."""
     added: list[Lease] = []
+    size_bytes = 0
     is_small = sum([portion.batch.records_size_bytes for portion in portions]) <= RESPONSE_SIZE_BYTES_MAX
     for portion in portions if is_small else _fitting(portions):
-        records.batches.append(portion.encode())
+        records.batches.append(batch := portion.encode())
+        # A whole batch is sent as it is stored, and the router decompresses it.
+        size_bytes += portion.batch.records_size_bytes if batch is portion.batch.data else len(batch)
         added += [leases[offset] for offset in portion.offsets]
     records.delivery_counts.extend([lease.delivery_count for lease in added])
     records.first_delivered_ms.extend([lease.first_delivered_ms for lease in added])
-    return added
+    return added, size_bytes
 
 
 def _fitting(portions: Sequence[Portion]) -> Iterator[Portion]:

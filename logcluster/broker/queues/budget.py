@@ -71,7 +71,7 @@ class QueueBudget:
             self.owner, self._size_bytes = self._find_owner(), size_bytes
             self._peak_bytes = max(self._peak_bytes, size_bytes)
             self._add(1)
-        core.set_pressure(pressure_on(self._records, self.owner))
+        core.set_pressure(pressure_on(self._records, self.owner, size_bytes))
 
     def check(self, core: QueuePartitionState, lengths_bytes: int) -> None:
         """Decide whether producers are refused. Called every second, with the memory of the length limit."""

@@ -158,7 +158,8 @@ class DeadLetterCopier:
                     if batch is None or not batch.offsets:
                         await self._choose()
                     else:
-                        await self._copy(batch)
+                        async with self._reader.reserve(len(batch.offsets), BATCH_SIZE_BYTES_MAX, is_copy=True):
+                            await self._copy(batch)
                 except LogClusterError as error:
                     if self._may_go_on():
                         self._note(error)
@@ -199,9 +200,11 @@ class DeadLetterCopier:
         states = self._core.archiving(LETTERS_PER_BATCH_MAX)
         if not states:
             return
-        portions, gone = await self._reader.look([state.offset for state in states], BATCH_SIZE_BYTES_MAX)
-        self._drop_lost(gone)
-        offsets = await self._fitting(portions, {state.offset: state for state in states}, target)
+        async with self._reader.reserve(len(states), BATCH_SIZE_BYTES_MAX, is_copy=True):
+            portions, gone = await self._reader.look([state.offset for state in states], BATCH_SIZE_BYTES_MAX)
+            self._drop_lost(gone)
+            offsets = await self._fitting(portions, {state.offset: state for state in states}, target)
+            portions.clear()
         await self._begin(target, offsets)
 
     def _drop_lost(self, offsets: Sequence[int]) -> None:

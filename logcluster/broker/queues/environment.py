@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
+from logcluster.broker.queues.bodies import BodyLimits
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.queues.window import WindowMemory
@@ -80,5 +81,6 @@ class Environment:
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
     on_worker_left: Callable[[str, bool], None] = lambda *_: None
     on_lease_request: Callable[[str, int], None] = lambda *_: None
+    bodies: BodyLimits = field(default_factory=BodyLimits)
     memory: WindowMemory = field(default_factory=WindowMemory)
     counts: CountBook = field(default_factory=CountBook)

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from logcluster.broker.queues.group_queues import GroupQueues
 from logcluster.broker.queues.host import LocalQueues
+from logcluster.broker.queues.log_reader import FOUND_SIZE_BYTES_MAX
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.reading import STORE_ERRORS, STORE_WAIT_MS
 from logcluster.broker.queues.requeueing import requeue
@@ -148,13 +149,16 @@ class QueueInspector:
         """
         queue = await self._find(group, item, timeout_ms=timeout_ms)
         core = await queue.require_core(timeout_ms=timeout_ms)
-        portions, _ = await queue.reader.look(core.unfinished(from_offset, count_max))
-        count = sum(len(portion.offsets) for portion in portions)
-        if count < count_max:
-            begin = max(from_offset, core.read_offset)
-            portions += await queue.reader.scan(begin, count_max - count, lambda offset: not core.is_finished(offset))
+        async with queue.reader.reserve(count_max, FOUND_SIZE_BYTES_MAX):
+            portions, _ = await queue.reader.look(core.unfinished(from_offset, count_max))
             count = sum(len(portion.offsets) for portion in portions)
-        records = await self._unpack(portions, ANSWER_SIZE_BYTES_DEFAULT)
+            if count < count_max:
+                begin = max(from_offset, core.read_offset)
+                portions += await queue.reader.scan(
+                    begin, count_max - count, lambda offset: not core.is_finished(offset)
+                )
+                count = sum(len(portion.offsets) for portion in portions)
+            records = await self._unpack(portions, ANSWER_SIZE_BYTES_DEFAULT)
         is_all = len(records) == count < count_max
         next_offset = queue.leadership.replica.last_stable_offset if is_all else records[-1].offset + 1
         return [PeekedRecord(record, _describe(core, record.offset)) for record in records], next_offset

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from itertools import filterfalse, pairwise
 from typing import Final, TypeVar
 
 from logcluster.broker.cluster_clock import is_certain
+from logcluster.broker.queues.bodies import Reservation
+from logcluster.broker.queues.budget import QueueBudget
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.expiry import MessageExpiry
 from logcluster.broker.queues.gaps import UnreadGaps
@@ -35,8 +37,8 @@ from logcluster.core.queues.memory import Pressure
 from logcluster.core.queues.priorities import Priorities
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.read_ahead import THROTTLED_COUNT
-from logcluster.model.errors import LogClusterError, OffsetNotAvailable, OffsetOutOfRange
-from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
+from logcluster.model.errors import LogClusterError, MessageTooLarge, OffsetNotAvailable, OffsetOutOfRange
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DECOMPRESSED_BATCH_SIZE_BYTES_MAX, KIB, MIB
 from logcluster.model.probes import probe
 from logcluster.record.compression import Compression
 from logcluster.record.header import read_header
@@ -52,9 +54,31 @@ COMPACTED_AT_ONCE_COUNT_MAX: Final = 1_000
 CUT_AT_ONCE_SIZE_BYTES_MAX: Final = 128 * KIB
 COMPRESSED_AT_ONCE_SIZE_BYTES_MAX: Final = 16 * KIB
 SCANNED_AT_ONCE_COUNT_MAX: Final = 1_000
-LARGE_RECORD_SIZE_BYTES: Final = 256 * KIB
+LARGE_BATCH_SIZE_BYTES: Final = 256 * KIB
+FOUND_SIZE_BYTES_MAX: Final = 16 * MIB
+"""A search ends when it has this much. It must exceed the size of a response to a lease request or a peek."""
 GAP_LENGTH_MAX: Final = 64
 """Wanted records that are at most this many offsets apart share one read."""
+
+
+class _Found:
+    """Collects records that may each be in a large batch of their own. Only the first batches are kept whole."""
+
+    def __init__(self) -> None:
+        self.portions: list[Portion] = []
+        self.batches_bytes = self._records_bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        return self._records_bytes >= FOUND_SIZE_BYTES_MAX
+
+    def add(self, portion: Portion) -> None:
+        is_whole = len(portion.offsets) == len(portion.batch.cut.offsets)
+        size_bytes = portion.batch.records_size_bytes if is_whole else sum([size for _, size in portion.sizes()])
+        is_kept = is_whole or self.batches_bytes < WINDOW_SIZE_BYTES_MAX or size_bytes > BATCH_SIZE_BYTES_MAX - KIB
+        self.portions.append(portion if is_kept else _detached(portion))
+        self.batches_bytes += portion.batch.size_bytes
+        self._records_bytes += size_bytes
 
 
 class LogReader:
@@ -73,13 +97,21 @@ class LogReader:
     """
 
     def __init__(
-        self, replica: Replica, environment: Environment, expiry: MessageExpiry, *, on_records: Callable[[], None]
+        self,
+        replica: Replica,
+        environment: Environment,
+        expiry: MessageExpiry,
+        budget: QueueBudget,
+        *,
+        on_records: Callable[[], None],
     ) -> None:
         self.core: QueuePartitionState | None = None
         self.window = RecordWindow(environment.memory)
         self.gaps = UnreadGaps(replica)
         self.delays = UnreadDelays(replica)
         self._expiry = expiry
+        self._budget = budget
+        self._largest_batch_bytes = self._largest_record_bytes = 0
         self._is_retiming = False
         self._replica = replica
         self._environment = environment
@@ -105,6 +137,15 @@ class LogReader:
         self._expiry.end()
         self.core = self.failure = self.store_failure = self._redelivery_failure = None
         self._on_records = self.charge = _nothing
+
+    def reserve(self, count: int, size_bytes_max: int, *, is_copy: bool = False) -> Reservation:
+        """Reserve memory for records and their batch. Dead letters may wait long, so they have their own share."""
+        size_bytes = min(count * self._largest_record_bytes, size_bytes_max) + self._largest_batch_bytes
+        environment, owner = self._environment, self._budget.owner
+        user = f"{owner}\0letters" if is_copy else owner
+        return Reservation(
+            environment.bodies, environment.pools["queue_bodies"], user, size_bytes or READ_SIZE_BYTES_MAX
+        )
 
     def follow_log(self) -> None:
         """Forget the records that have been deleted or compacted away, and their bodies."""
@@ -132,7 +173,8 @@ class LogReader:
                     self._checked_generation = generation
                     return
                 gone: list[int] = []
-                left = await self._read_again(offsets, [], gone)
+                async with self._slot(offsets[0]):
+                    left = await self._find(offsets, _Found(), gone)
                 from_offset = left[0] if left else offsets[-1] + 1
                 if gone and not self._is_over:
                     core.forget_compacted(gone)
@@ -170,19 +212,23 @@ class LogReader:
                     self._expiry.has_doubtful_times &= not is_certain(self._environment.clock)
                     self._on_records()
                     return
-                portions: list[Portion] = []
-                left = await self._read_again(offsets, portions, [])
+                left = await self._retime_first(core, offsets)
                 from_offset = left[0] if left else offsets[-1] + 1
-                for batch, found in portions:
-                    times = dict(self._expiry.times(batch.cut))
-                    # Under a time to live, only a redriven record has no expiry time. Its timestamp is the original's.
-                    timed = found if self._expiry.applied_rule[0] is None else filter(core.waiting.expires, found)
-                    core.set_expiries([(offset, times.get(offset, 0)) for offset in timed])
                 self._on_records()
         except LogClusterError as error:
             await self._environment.clock.sleep_ms(retry_pause_ms(error))  # a later `follow_queue` starts over
         finally:
             self._is_retiming = False
+
+    async def _retime_first(self, core: QueuePartitionState, offsets: list[int]) -> list[int]:
+        async with self._slot(offsets[0]):
+            left = await self._find(offsets, found := _Found(), [])
+        for batch, chosen in found.portions:
+            times = dict(self._expiry.times(batch.cut))
+            # Under a time to live, only a redriven record has no expiry time. Its timestamp is the original's.
+            timed = chosen if self._expiry.applied_rule[0] is None else filter(core.waiting.expires, chosen)
+            core.set_expiries([(offset, times.get(offset, 0)) for offset in timed])
+        return left
 
     @property
     def log_start_offset(self) -> int:
@@ -274,14 +320,18 @@ class LogReader:
 
     def _may_be_large(self, offset: int) -> bool:
         """Whether a read needs one of `large_reads`. A slow object store must not occupy them."""
+        size_bytes = self._largest_batch_bytes or self._replica.log.size_bytes
+        return size_bytes >= LARGE_BATCH_SIZE_BYTES and remote_source(self._replica, offset) is None
+
+    def _slot(self, offset: int) -> AbstractAsyncContextManager[None]:
+        """Held during a whole search, so that few searches have partial results at a time."""
+        slots = self._environment.bodies.large_reads
         return (
-            self._record_size_bytes >= LARGE_RECORD_SIZE_BYTES
-            and self._replica.log.size_bytes >= LARGE_RECORD_SIZE_BYTES
-            and remote_source(self._replica, offset) is None
+            slots.take(self._budget.owner) if self._may_be_large(max(offset, self.log_start_offset)) else nullcontext()
         )
 
     async def _read_large(self) -> None:
-        async with self._environment.memory.large_reads:
+        async with self._environment.bodies.large_reads.take(self._budget.owner):
             if self._wants_more():
                 await self._read_once()
             elif self._wants_scan():
@@ -306,7 +356,8 @@ class LogReader:
             if core.priorities is not None and not await self._scan_read(core, core.priorities, batch):
                 return
             self._add(core, batch)
-            if core.read_offset < batch.cut.header.next_offset:
+            del batch  # the window may evict it while the next one is cut
+            if core.read_offset < stored.header.next_offset:
                 return  # the next read begins with the rest of this batch
         if not self._is_over and core.read_offset < read.next_offset:
             core.add((), (), next_offset=read.next_offset)
@@ -405,21 +456,34 @@ class LogReader:
         header, data, _ = stored
         is_plain = header.codec is Compression.NONE
         size_bytes_max = CUT_AT_ONCE_SIZE_BYTES_MAX if is_plain else COMPRESSED_AT_ONCE_SIZE_BYTES_MAX
-        if len(data) > size_bytes_max:
-            return await self._environment.disk.run(
-                lambda: HeldBatch(stored, cut_batch(data, header, finds_delays=finds_delays))
-            )
-        if turns.is_full:
-            await turns.next()
-        turns.spend(header.record_count + len(data) // KIB)
-        return HeldBatch(stored, cut_batch(data, header, finds_delays=finds_delays))
+
+        def cut(limit_bytes: int = BATCH_SIZE_BYTES_MAX) -> HeldBatch:
+            return HeldBatch(stored, cut_batch(data, header, finds_delays=finds_delays, size_bytes_max=limit_bytes))
+
+        batch: HeldBatch | None = None
+        try:
+            if len(data) > size_bytes_max:
+                batch = await self._environment.disk.run(cut)
+            else:
+                if turns.is_full:
+                    await turns.next()
+                turns.spend(header.record_count + len(data) // KIB)
+                batch = cut()
+        except MessageTooLarge as error:
+            error.__traceback__ = error.__context__ = None  # their frames hold the partial output
+        if batch is None:
+            async with self._environment.bodies.large_decompressions.take(self._budget.owner):
+                batch = await self._environment.disk.run(partial(cut, DECOMPRESSED_BATCH_SIZE_BYTES_MAX))
+        self._largest_batch_bytes = max(self._largest_batch_bytes, batch.size_bytes)
+        self._largest_record_bytes = max(self._largest_record_bytes, batch.records_size_bytes // header.record_count)
+        return batch
 
     async def take(self, offsets: Sequence[int]) -> tuple[list[Portion], list[int], Sequence[int]]:
         """Find the records at these ascending offsets.
 
         Returns:
             The records; the offsets of those that are no longer in the log; and the last offsets, from the first
-            record that the object store did not provide in time. The caller must give those back to the queue.
+            record that is too much or that the object store did not provide in time. The caller must give those back.
 
         Raises:
             LogClusterError: the log cannot be read.
@@ -438,37 +502,33 @@ class LogReader:
             self._redelivery_failure = (error, self._environment.clock.monotonic_ms())
             raise
         self._redelivery_failure = None
-        for portion in found:
+        for portion in found.portions:
             self._keep(portion)
-        portions = sorted([*portions, *found], key=lambda portion: portion.offsets[0])
+        portions = sorted([*portions, *found.portions], key=lambda portion: portion.offsets[0])
         if not left:
             return portions, gone, ()
         self.put_back(portions, left[0])
-        if not self.is_waiting_for_store and not self._is_over:
+        if not (found.is_full or self.is_waiting_for_store or self._is_over):
             self.is_waiting_for_store = True
             self._environment.scope.spawn(self._wait_for_store(left), name=f"store-{self._replica.index}")
         before = [portion for portion in portions if portion.offsets[-1] < left[0]]
         return before, gone, offsets[bisect_left(offsets, left[0]) :]
 
-    async def _look_briefly(self, offsets: list[int]) -> tuple[list[Portion], list[int], list[int]]:
+    async def _look_briefly(self, offsets: list[int]) -> tuple[_Found, list[int], list[int]]:
         """As `look`, but also return the offsets that are left when the object store fails or is slow.
 
         The caller's locks are running, and its response may have records of other queues.
         """
-        portions: list[Portion] = []
+        found, clock = _Found(), self._environment.clock
         gone: list[int] = []
-        clock, size_bytes = self._environment.clock, 0
         deadline_ms = clock.monotonic_ms() + STORE_WAIT_MS
         with suppress(TimeoutError, *STORE_ERRORS):
-            while offsets:
-                found: list[Portion] = []
-                is_remote = remote_source(self._replica, offsets[0]) is not None
-                async with asyncio.timeout((deadline_ms - clock.monotonic_ms()) / 1000 if is_remote else None):
-                    offsets = await self._read_again(offsets, found, gone)
-                # Records that become due together may each be in a large batch of their own.
-                portions += found if size_bytes < WINDOW_SIZE_BYTES_MAX else map(_detached, found)
-                size_bytes += sum([portion.batch.size_bytes for portion in found])
-        return portions, gone, offsets
+            async with self._slot(offsets[0]):
+                while offsets and not found.is_full:
+                    is_remote = remote_source(self._replica, offsets[0]) is not None
+                    async with asyncio.timeout((deadline_ms - clock.monotonic_ms()) / 1000 if is_remote else None):
+                        offsets = await self._find(offsets, found, gone)
+        return found, gone, offsets
 
     async def _wait_for_store(self, offsets: list[int]) -> None:
         """Load the first of these records into the window, unless they are finished or deleted before that."""
@@ -493,15 +553,15 @@ class LogReader:
         """The records at these offsets and the offsets of deleted ones, without taking them. Raises: as `take`.
 
         Args:
-            size_bytes_max: the last ones are left out when the batches read until then are so large.
+            size_bytes_max: the last ones are left out when the batches read until then are so large. They always are
+                after `FOUND_SIZE_BYTES_MAX` of records.
         """
-        portions: list[Portion] = []
+        found = _Found()
         gone: list[int] = []
-        while offsets:
-            if size_bytes_max is not None and sum(portion.batch.size_bytes for portion in portions) >= size_bytes_max:
-                break
-            offsets = await self._read_again(offsets, portions, gone)
-        return portions, gone
+        async with self._slot(offsets[0]) if offsets else nullcontext():
+            while offsets and not found.is_full and (size_bytes_max is None or found.batches_bytes < size_bytes_max):
+                offsets = await self._find(offsets, found, gone)
+        return found.portions, gone
 
     async def decode_each(
         self, offsets: list[int], decode: Callable[[Sequence[Portion]], dict[int, Decoded]]
@@ -517,6 +577,7 @@ class LogReader:
             decoded.update(await self._environment.disk.run(partial(decode, portions)))
             seen = {*gone, *(offset for portion in portions for offset in portion.offsets)}
             offsets = [offset for offset in offsets if offset not in seen]
+            portions.clear()
         return decoded
 
     def put_back(self, portions: Sequence[Portion], from_offset: int) -> None:
@@ -539,31 +600,29 @@ class LogReader:
 
     async def scan(self, from_offset: int, count_max: int, is_wanted: Callable[[int], bool]) -> list[Portion]:
         """Records from an offset on that nobody needs to have read. Raises and cancellation: as `take`."""
-        portions: list[Portion] = []
+        found = _Found()
         from_offset = max(from_offset, self._replica.start_offset)
         read_count = count_max
-        while count_max and from_offset < self._replica.last_stable_offset:
-            read = await self._read_at(from_offset, read_count)
-            read_count *= 2  # most records may be unwanted
-            for stored in read.batches:
-                batch = await self._cut(stored)
-                wanted = [offset for offset in batch.cut.offsets if offset >= from_offset and is_wanted(offset)]
-                if wanted:
-                    portions.append(Portion(batch, wanted[:count_max]))
-                    count_max -= len(portions[-1].offsets)
-                    if not count_max:
-                        break
-            if read.next_offset <= from_offset:
-                break
-            from_offset = read.next_offset
-        return portions
+        async with self._slot(from_offset):
+            while count_max and from_offset < self._replica.last_stable_offset:
+                read = await self._read_at(from_offset, read_count)
+                read_count *= 2  # most records may be unwanted
+                for stored in read.batches:
+                    batch = await self._cut(stored)
+                    wanted = [offset for offset in batch.cut.offsets if offset >= from_offset and is_wanted(offset)]
+                    if wanted:
+                        found.add(Portion(batch, wanted[:count_max]))
+                        count_max -= len(wanted)
+                        if count_max <= 0 or found.is_full:
+                            return found.portions
+                    del batch
+                if read.next_offset <= from_offset:
+                    break
+                from_offset = read.next_offset
+        return found.portions
 
-    async def _read_again(self, offsets: list[int], portions: list[Portion], gone: list[int]) -> list[int]:
+    async def _find(self, offsets: list[int], found: _Found, gone: list[int]) -> list[int]:
         """Find the first of these records, and those near it; returns the offsets that are left."""
-        async with self._environment.memory.large_reads if self._may_be_large(offsets[0]) else nullcontext():
-            return await self._find(offsets, portions, gone)
-
-    async def _find(self, offsets: list[int], portions: list[Portion], gone: list[int]) -> list[int]:
         deleted_count = bisect_left(offsets, self._replica.start_offset)
         if deleted_count:
             gone += offsets[:deleted_count]
@@ -577,26 +636,29 @@ class LogReader:
         if read.next_offset <= offsets[0]:
             raise OffsetNotAvailable(offset=offsets[0], next_offset=read.next_offset)
         count = bisect_left(offsets, read.next_offset)
-        found: dict[int, None] = {}
+        seen: set[int] = set()
         for stored in read.batches:
             header = stored.header
+            if found.is_full:
+                count = bisect_left(offsets, header.base_offset)
+                break
             wanted = offsets[bisect_left(offsets, header.base_offset) : bisect_right(offsets, header.last_offset)]
             if wanted:
                 batch = await self._cut(stored, finds_delays=False)
                 held = frozenset(batch.cut.offsets)
                 chosen = [offset for offset in wanted if offset in held]
                 if chosen:
-                    portions.append(Portion(batch, chosen))
-                    found.update(dict.fromkeys(chosen))
-        gone += [offset for offset in offsets[:count] if offset not in found]  # compaction
+                    found.add(Portion(batch, chosen))
+                    seen.update(chosen)
+                del batch
+        gone += [offset for offset in offsets[:count] if offset not in seen]  # compaction
         return offsets[count:]
 
 
 def _detached(portion: Portion) -> Portion:
     """Copy a portion without the other records of its batch. Its generation keeps it out of the window."""
     cut, offsets = portion.batch.cut, portion.offsets
-    if len(data := join_records(cut, offsets)) >= len(portion.batch.data):
-        return portion
+    data = join_records(cut, offsets)
     header = read_header(data)
     return Portion(HeldBatch(StoredBatch(header, data, -2), cut_batch(data, header)), offsets)
 

@@ -126,7 +126,7 @@ class QueuePartitionDriver:
         self._copier: DeadLetterCopier | None = None
         self._routing: RoutingTask | None = None
         self._expiry = MessageExpiry(group, replica, environment.clock, credit)
-        self.reader = LogReader(replica, environment, self._expiry, on_records=self._on_records)
+        self.reader = LogReader(replica, environment, self._expiry, self.budget, on_records=self._on_records)
         self._is_touched = False
         self._events = QueueEvents(group, str(replica.topic_partition))
         self._timer = DeadlineTimer()

@@ -9,6 +9,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from logcluster.broker.queues.bodies import Reservation
 from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
@@ -67,25 +68,28 @@ class ResponseBuilder:
             LogClusterError: there is nothing that can be told, and why.
         Cancellation: atomic.
         """
+        if not taken:
+            return []
         parts: list[AcquiredPart] = []
         failure: LogClusterError | None = None
         rest = list(taken)
         try:
-            while rest:
-                queue, acquired = rest[0]
-                try:
-                    part = await self._part(session_id, queue, acquired, limits, is_first=not parts)
-                except (NoRoomLeft, LogClusterError) as error:
-                    if isinstance(error, LogClusterError):
-                        probe("queue.answer.part_failed")
-                        failure = error
-                    queue.give_back(session_id, acquired)
-                else:
-                    if part is not None:
-                        parts.append(part)
-                        size_bytes = len(part.batches) or sum(map(_size_bytes, part.records))
-                        limits = limits._replace(size_bytes=limits.size_bytes - size_bytes)
-                del rest[0]
+            async with _reservation(taken, limits.size_bytes):
+                while rest:
+                    queue, acquired = rest[0]
+                    try:
+                        part = await self._part(session_id, queue, acquired, limits, is_first=not parts)
+                    except (NoRoomLeft, LogClusterError) as error:
+                        if isinstance(error, LogClusterError):
+                            probe("queue.answer.part_failed")
+                            failure = error
+                        queue.give_back(session_id, acquired)
+                    else:
+                        if part is not None:
+                            parts.append(part)
+                            size_bytes = len(part.batches) or sum(map(_size_bytes, part.records))
+                            limits = limits._replace(size_bytes=limits.size_bytes - size_bytes)
+                    del rest[0]
         except BaseException:
             for queue, acquired in [*((part.queue, part.acquired) for part in parts), *rest]:
                 queue.give_back(session_id, acquired)
@@ -122,6 +126,12 @@ class ResponseBuilder:
             queue.give_back(session_id, acquired._replace(offsets=acquired.offsets[count:]))
             acquired = acquired._replace(offsets=acquired.offsets[:count])
         return AcquiredPart(queue, acquired, batches, records)
+
+
+def _reservation(taken: Sequence[Taken], size_bytes_max: int) -> Reservation:
+    """One for the whole response, as if all records came from the partition with the largest ones."""
+    count = sum([len(acquired.offsets) for _, acquired in taken])
+    return max([queue.reader.reserve(count, size_bytes_max) for queue, _ in taken], key=lambda one: one.size_bytes)
 
 
 def _encode(

@@ -164,12 +164,14 @@ class RoutingTask:
         if not times_ms or min(times_ms) > now_ms:
             await self._woken.wait(min(times_ms) - now_ms if times_ms else None)
             return
-        self._called_ms = now_ms
-        for target, attempts in idle.items():
-            if attempts.retry_ms <= now_ms and self.is_running:
-                await self._catch_up(target, attempts.count_max)
-        if is_new_due and self.is_running:
-            await self._route_next()
+        count = min(self._ended.routing_count, LETTERS_MAX)
+        async with self._reader.reserve(count, READ_SIZE_BYTES_MAX, is_copy=True):
+            self._called_ms = self._environment.clock.monotonic_ms()
+            for target, attempts in idle.items():
+                if attempts.retry_ms <= now_ms and self.is_running:
+                    await self._catch_up(target, attempts.count_max)
+            if is_new_due and self.is_running:
+                await self._route_next()
         self._called_ms = None
 
     @property

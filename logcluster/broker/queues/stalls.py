@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.core.queues.memory import Pressure
 from logcluster.model.errors import LogClusterError
 from logcluster.model.queues import QueueStall
 from logcluster.runtime.event_log import get_logger
@@ -52,15 +53,16 @@ def _find_limit(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, str, str
     if (offset := core.blocked_offset) is not None:
         message = f"the record at offset {offset} has failed and blocks the queue, because queue.end.action is block"
         return "blocked", message, _decide_hint(queue)
-    if core.is_at_retry_limit:
+    if core.is_at_retry_limit and core.pressure is not Pressure.EXHAUSTED:
         message = (
             "no new records are delivered: the limit for records waiting for a delay or a retry, "
             "for an earlier record with their key, or to be dead-lettered is reached"
         )
         return "retry-limit", message, f"delivery resumes when some of them finish; {_decide_hint(queue)}"
-    if core.is_throttled:
+    if core.is_throttled or core.is_at_retry_limit:
         message = "no new records are delivered: the queue's owner has reached its share of the memory for queues"
-        return "memory-limit", message, "settle the records in flight, or raise pools.queue_records_bytes_max"
+        hint = "finish or purge records in any queue of that user, or raise pools.queue_records_bytes_max"
+        return "memory-limit", message, hint
     if core.is_at_in_flight_limit(now_ms):
         count = core.policy.in_flight_count_max
         message = (

@@ -9,7 +9,8 @@ from typing import Final
 
 from logcluster.broker.queues.reading import READ_SIZE_BYTES_MAX, CommittedRead, read_log
 from logcluster.broker.replication.replica import Replica
-from logcluster.model.errors import OffsetOutOfRange
+from logcluster.model.errors import MessageTooLarge, OffsetOutOfRange
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.queue_records import cut_batch, may_have_delays
 from logcluster.runtime.disk import DiskExecutor
 
@@ -71,7 +72,10 @@ def _delays_in(read: CommittedRead, from_offset: int, wall_ms: int) -> tuple[arr
         if size_bytes > READ_SIZE_BYTES_MAX:
             return offsets, times, header.base_offset
         if may_have_delays(data, header):
-            cut = cut_batch(data, header)
+            try:
+                cut = cut_batch(data, header, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+            except MessageTooLarge:  # an approximate count is not worth that memory
+                return offsets, times, header.next_offset
             size_bytes += sum(map(len, cut.records))
             for offset, time_ms, _ in cut.delays:
                 if offset >= from_offset and time_ms > wall_ms:

@@ -6,7 +6,6 @@ displaced, are read from the log again. A stuck record may wait for days, and us
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -20,7 +19,6 @@ WINDOW_SIZE_BYTES_MAX: Final = 16 * MIB
 """Of one queue in one partition."""
 WINDOWS_SIZE_BYTES_MAX: Final = 128 * MIB
 """Of all queues of a broker."""
-LARGE_READS_MAX: Final = 4
 
 
 class WindowMemory:
@@ -28,15 +26,13 @@ class WindowMemory:
 
     Attributes:
         windows: those that have batches. The one that has gone longest without a new batch is first.
-        large_reads: bounds the large batches that are being read, and so are in no window yet.
     """
 
-    __slots__ = ("large_reads", "size_bytes", "windows")
+    __slots__ = ("size_bytes", "windows")
 
     def __init__(self) -> None:
         self.size_bytes = 0
         self.windows: dict[RecordWindow, None] = {}
-        self.large_reads = asyncio.Semaphore(LARGE_READS_MAX)
 
 
 class HeldBatch:

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.coordinators.queues.host import LocalQueueStates, QueueListing
+from logcluster.broker.queues.bodies import response_size_bytes
 from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.inspection import DescribedPartition, DescribedSession, PeekedRecord, QueueInspector
@@ -392,11 +393,12 @@ class QueueWorker:
             if throttle_ms:
                 return Acquisition([], throttle_ms)
             limits = limits._replace(size_bytes=size_bytes)
+        buffers = self._queues.environment.pools["connection_buffers"]
         taken = await self._queues.acquire(
             self.group,
             self.session_id,
             count_max=min(count_max, QUEUE_RECORDS_PER_ANSWER_MAX),
-            size_bytes_max=limits.size_bytes,
+            size_bytes_max=response_size_bytes(buffers, caller.principal, limits.size_bytes),
             wait_ms=min(wait_ms, DEADLINE_MS_MAX),
             only=only,
         )

@@ -30,13 +30,17 @@ class Pressure(IntEnum):
     """Read nothing that may have to be parked."""
 
 
-def pressure_on(pool: Pool, user: str) -> Pressure:
-    """Producers are refused at `SHORT`. A quarter more is allowed for the records that were accepted before."""
+def pressure_on(pool: Pool, user: str, queue_bytes: int) -> Pressure:
+    """Producers are refused at `SHORT`. A quarter more is allowed for the records that were accepted before.
+
+    A second quarter is kept from a queue that has most of the share, so that it does not stop its owner's others.
+    """
     held_bytes = pool.held_by(user)
     # The overdrafts of others can use up the pool's reserve.
     if pool.fits(user, 1) or held_bytes <= pool.bytes_max // SMALL_USER_DIVISOR:
         return Pressure.FRUGAL if 2 * held_bytes > pool.share_bytes else Pressure.NONE
-    is_overdrawn = 4 * held_bytes > 5 * pool.share_bytes or 4 * pool.used_bytes > 5 * pool.bytes_max
+    quarters = 5 if 2 * queue_bytes > pool.share_bytes else 6
+    is_overdrawn = 4 * held_bytes > quarters * pool.share_bytes or 4 * pool.used_bytes > quarters * pool.bytes_max
     return Pressure.EXHAUSTED if is_overdrawn else Pressure.SHORT
 
 

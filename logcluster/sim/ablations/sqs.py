@@ -28,7 +28,7 @@ ABLATIONS: Final = (
         safeguard="a receive is answered only when its leases are stored",
         source="SQS: a received message is hidden for its visibility timeout",
         expected=_EARLY,
-        patch=Patch(Edit(LeaseLeader.start, _KEEP, "pass")),
+        patch=Patch(Edit(LeaseLeader._lease, _KEEP, "pass")),
     ),
     _ablation(
         name="sqs-change-before-answer",

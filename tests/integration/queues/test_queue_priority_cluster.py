@@ -52,7 +52,9 @@ def test_priorities_overtake_a_long_backlog_also_at_the_next_leader(cluster, cli
 def test_each_level_reads_a_batch_a_bounded_number_of_times(client, monkeypatch):
     cuts = []
     cut_batch = log_reader.cut_batch
-    monkeypatch.setattr(log_reader, "cut_batch", lambda data, header: cuts.append(header) or cut_batch(data, header))
+    monkeypatch.setattr(
+        log_reader, "cut_batch", lambda data, header, **how: cuts.append(header) or cut_batch(data, header, **how)
+    )
     with client.producer(linger_ms=10_000) as producer:
         producer.send_many("jobs", [b"low"] * 2_000)
         for number in range(200):

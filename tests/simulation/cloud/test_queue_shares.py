@@ -158,6 +158,46 @@ def test_workers_stop_at_the_share(kind):
     run(scenario)
 
 
+def test_a_queue_that_its_owners_memory_stops_reports_that(monkeypatch):
+    monkeypatch.setattr("logcluster.core.queues.parking.RESIDENT_COUNT_MAX", 1)
+    monkeypatch.setattr(read_ahead, "PARKED_SIZE_BYTES_MIN", 1)
+
+    async def scenario(scene):
+        pool, host = scene.shrink("queue_records", 100), scene.part(Queues).host
+        for owner in ("", "anonymous"):
+            pool.add(owner, 1_000)
+        await scene.create("q")
+        await scene.send("q", range(500), delay_s=60)
+        await scene.world.sleep_ms(1_500)
+        (queue,) = host.awake("sqs.q").queues.values()
+        assert queue.core.is_at_retry_limit
+        assert scene.call(0, host.stall_of, queue).reason == "memory-limit"
+        pool.bytes_max = 10**8
+        await scene.wait(lambda: queue.core.read_offset == 500)
+
+    run(scenario)
+
+
+def test_loading_message_ids_stops_far_above_the_share(monkeypatch):
+    monkeypatch.setattr("logcluster.broker.leases.deduplication.READ_SIZE_BYTES", 1)
+
+    async def scenario(scene):
+        pool = scene.shrink("message_ids", 500)
+        async with scene.world.connect(scene.world.driver) as client:
+            await client.admin.create_topic("t", partitions=1, config={"message.deduplication.ms": "60000"})
+            async with client.producer(idempotent=False, compression="none") as producer:
+                for number in range(20):
+                    await producer.send("t", b"", headers={MESSAGE_ID_HEADER: b"%d" % number})
+        arguments = "t", scene.image().topic_ids["t"], 0, [Message(None, b"", [(MESSAGE_ID_HEADER, b"19")])], "a"
+        with pytest.raises(Overloaded, match="no room for the message IDs"):
+            await scene.leases("append_once", *arguments)
+        assert pool.used_bytes < 1_500
+        pool.bytes_max = 10**6
+        assert (await scene.leases("append_once", *arguments))[0].is_duplicate
+
+    run(scenario)
+
+
 def test_message_ids_stop_at_the_share_until_they_expire():
     async def scenario(scene):
         pool = scene.shrink("message_ids", 1_600)

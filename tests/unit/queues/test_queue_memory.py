@@ -65,8 +65,46 @@ def test_pressure_falls_only_on_the_user_who_holds_much():
     pool, levels = Pool("pool", 1_000), []
     for size in (250, 100, 150, 200):
         pool.add("a", size)
-        levels.append(pressure_on(pool, "a"))
-    assert (levels, pressure_on(pool, "b")) == (list(Pressure), Pressure.NONE)
+        levels.append(pressure_on(pool, "a", pool.held_by("a")))
+    assert (levels, pressure_on(pool, "b", 0)) == (list(Pressure), Pressure.NONE)
+
+
+def test_one_full_queue_leaves_its_owners_other_queues_some_room():
+    pool = Pool("pool", 1_000)
+    pool.add("a", 650)
+    assert [pressure_on(pool, "a", size) for size in (640, 10)] == [Pressure.EXHAUSTED, Pressure.SHORT]
+    pool.add("a", 101)
+    assert pressure_on(pool, "a", 111) is Pressure.EXHAUSTED
+
+
+@pytest.mark.parametrize(("pressure", "length"), [(Pressure.FRUGAL, 1_000), (Pressure.SHORT, 100)])
+def test_reasons_are_shortened_at_the_share(pressure, length):
+    bench = Bench([None])
+    bench.read()
+    bench.queue.set_pressure(pressure)
+    bench.settle("release", bench.acquire(), reason="x" * 2_000)
+    assert [record.last_reason for record in bench.stored.records] == ["x" * length]
+
+
+@pytest.mark.parametrize(("pressure", "count"), [(Pressure.SHORT, 300), (Pressure.EXHAUSTED, 100)])
+def test_an_exhausted_queue_restores_few_claims_and_delivers_the_rest_again(pressure, count):
+    bench = Bench([None] * 300, sessions=("s", "other"))
+    bench.queue.set_pressure(pressure)
+    for first in range(0, 300, 60):
+        bench.queue.claim("s", first, first + 59, 1, bench.now_ms)
+    bench.read()
+    assert bench.queue.held_count("s") == count
+    assert list(bench.acquire("other", 300)) == list(range(count, 300))
+
+
+def test_less_is_read_ahead_under_pressure():
+    bench = Bench([None] * 1_000, order="none")
+    bench.read(256)
+    assert bench.queue.room()
+    bench.queue.set_pressure(Pressure.FRUGAL)
+    assert not bench.queue.room()
+    bench.acquire(count=1)
+    assert bench.queue.room()
 
 
 def test_an_exhausted_queue_parks_no_more():
