@@ -10,6 +10,8 @@ from logcluster.model.caller import Caller
 
 AUTHORS_LEVEL: Final = 4
 """The feature level from which authors are stored. Older brokers would neither keep nor check them."""
+AUTHORS_SEPARATOR: Final = "\n"
+"""An AMQP definition has an author for each user who has declared it."""
 
 
 class Author(NamedTuple):

@@ -206,6 +206,19 @@ async def test_a_dead_letter_exchange_waits_until_a_permitted_user_declares_the_
 
 
 @with_teams()
+async def test_dead_letters_pass_while_any_user_who_declared_the_queue_is_permitted(teams):
+    await teams.declare("dead")
+    for client in (teams.ann, teams.bob, teams.ann):
+        queue = await expiring_queue(client, "")
+    async with teams.denied("amqp.dead"):
+        await teams.store(0, queue, [b"1"])
+        assert await teams.values("amqp.dead", after_ms=2_000) == [b"1"]
+    await teams.root.admin.delete_user("bob")
+    await teams.store(0, queue, [b"2"])
+    assert await teams.values("amqp.dead", after_ms=2_000) == [b"1", b"2"]
+
+
+@with_teams()
 async def test_dead_letters_do_not_pass_their_authors_denied_binding(teams):
     await teams.declare("dead")
     await teams.ann.admin.routing.bind(Binding(source="amq.fanout", destination="dead"))
@@ -249,9 +262,9 @@ async def test_a_denied_binding_or_alternate_exchange_stops_serving_only_its_aut
             with pytest.raises(TopicAuthorizationFailed, match=destination):
                 await route(ANN)
         async with teams.denied(source, AclOperation.READ):
-            assert await route(BOB) == []
-    async with teams.denied("amqp.first", AclOperation.READ):
+            assert await route(BOB) == ["q"]
+    async with teams.denied("amqp.q"):
         await declare(teams.bob)
-        assert await route(BOB) == ["q"]
+        assert await route(ANN) == ["q"]
     await teams.root.admin.delete_user("ann")
     assert await route(BOB) == ["q"]

@@ -14,7 +14,6 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.queues.environment import Letters, Receipts
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.relay.message_memory import MessageMemory, memory_of
-from logcluster.model.authors import principal_of
 from logcluster.model.errors import (
     BrokerNotAvailable,
     CoordinatorNotAvailable,
@@ -78,6 +77,7 @@ class DeadLetterRouter:
     Args:
         publish: waits until the user has room, and publishes a copy.
         user_of: returns who is charged for a queue's letters.
+        check_rights: returns the principal who publishes a queue's letters, or raises the denial.
 
     Attributes:
         dropped_counts: the letters or copies that were discarded, by cause.
@@ -91,7 +91,7 @@ class DeadLetterRouter:
         user_of: Callable[[NamedQueue], str],
         memory: MessageMemory,
         make_letter: MakeLetter,
-        check_rights: Callable[[NamedQueue], None],
+        check_rights: Callable[[NamedQueue], str],
         clock: Clock,
         turns: LoopBudget,
         scope: TaskScope,
@@ -156,7 +156,6 @@ class DeadLetterRouter:
                     errors[index] = error
                     continue
                 try:
-                    self._check_rights(target)
                     letter, next_targets = self._address(target, message, "maxlen")
                 except _DENIALS:
                     errors[index] = error
@@ -209,7 +208,6 @@ class DeadLetterRouter:
             self._memory.remove(user, message, memory_of(message))
             await self._turns.begin(_cost(message))
             try:
-                self._check_rights(queue)
                 letter, targets = self._address(queue, message, reason)
             except _DENIALS:
                 self._drop(queue, "refused")
@@ -228,6 +226,7 @@ class DeadLetterRouter:
         self, queue: NamedQueue, message: Message, reason: DeadLetterReason
     ) -> tuple[Message, list[NamedQueue]]:
         """Return a message as a dead letter, and the queues that it goes to."""
+        publisher = self._check_rights(queue)
         view, name = self._catalog.view, queue.options.dead_letter_exchange
         exchange = None if name is None else view.exchange(queue.virtual_host, name)
         if exchange is None:
@@ -235,7 +234,7 @@ class DeadLetterRouter:
             return message, []
         try:
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
-            routed = view.route(exchange, letter.routing_keys, letter.headers, principal_of(queue.author))
+            routed = view.route(exchange, letter.routing_keys, letter.headers, publisher)
         except _DENIALS:
             raise
         except (ValueError, LogClusterError):

@@ -60,7 +60,7 @@ class RelayEnvironment:
     metadata: MetadataLoader
     producer_ids: ProducerIds
     make_letter: MakeLetter
-    check_dead_letters: Callable[[NamedQueue], None]
+    check_dead_letters: Callable[[NamedQueue], str]
     pools: Pools
     clock: Clock
     entropy: Entropy

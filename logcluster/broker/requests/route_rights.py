@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from logcluster.broker.catalog.ports import CatalogView
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.model.authors import principal_of
+from logcluster.model.authors import AUTHORS_SEPARATOR, principal_of
 from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, resource_name
 
+AUTHORS_MAX: Final = 8
 _READ, _WRITE = Operation.READ_TOPIC, Operation.WRITE_TOPIC
 
 
@@ -28,6 +31,22 @@ def permissions_of(entry: Binding | Exchange | NamedQueue) -> tuple[tuple[Operat
     return (_READ, resource_name(entry.virtual_host, source)), (_WRITE, resource_name(entry.virtual_host, destination))
 
 
+def _permitted_authors(access: Access, entry: Binding | Exchange | NamedQueue) -> list[str]:
+    permissions, authors = permissions_of(entry), entry.author.split(AUTHORS_SEPARATOR)
+    return [author for author in authors if all(access.author_may(author, *needed) for needed in permissions)]
+
+
+def authors_with(access: Access, entry: Binding | Exchange | NamedQueue, author: str) -> str:
+    """Return an entry's authors after a permitted user has repeated it.
+
+    The other permitted authors stay, because any of the users may be deleted first.
+    """
+    permitted = _permitted_authors(access, entry)
+    if len(permitted) >= AUTHORS_MAX or principal_of(author) in map(principal_of, permitted):
+        return entry.author
+    return author and AUTHORS_SEPARATOR.join([*permitted, author])
+
+
 class RouteRights:
     """Implements `LinkGuard`, and authorizes dead letters. It must be subscribed to the metadata."""
 
@@ -42,24 +61,35 @@ class RouteRights:
             self._rights = image.rights
             self._view.set_guard(self)
 
-    def check_dead_letters(self, queue: NamedQueue) -> None:
-        """Raise an authorization error if the queue's author could no longer declare its dead-letter exchange."""
+    def check_dead_letters(self, queue: NamedQueue) -> str:
+        """Return a principal who may still declare the queue's dead-letter exchange, or raise the denial."""
         current = self._view.queue(queue.virtual_host, queue.name)
         if current is not None and current.id == queue.id:  # it may have a new author
             queue = current
-        for operation, name in permissions_of(queue) if queue.author else ():
-            self._access.check_author(queue.author, operation, name, "queue")
+        if not queue.author:
+            return ""
+        authors = queue.author.split(AUTHORS_SEPARATOR)
+        author = (authors if len(authors) == 1 else _permitted_authors(self._access, queue) or authors)[-1]
+        for operation, name in permissions_of(queue):
+            self._access.check_author(author, operation, name, "queue")
+        return principal_of(author)
 
     def is_denied(self, entry: Binding | Exchange) -> bool:
-        """Whether the author lacks one of the entry's permissions."""
-        return not all(self._access.author_may(entry.author, *needed) for needed in permissions_of(entry))
+        """Whether each author lacks one of the entry's permissions."""
+        return not _permitted_authors(self._access, entry)
 
     def follows(self, link: Binding | Exchange, publisher: str) -> bool:
-        """A denied link stops serving its author, but other users' messages to other users still take it."""
-        access, author = self._access, link.author
+        """A denied link refuses its authors' messages. Those of others pass, or they would be confirmed and lost.
+
+        Only an exclusive queue, which nobody else can bind or read, stops receiving.
+        """
         (_, source), (_, destination) = permissions_of(link)
-        kind = "binding" if isinstance(link, Binding) else "exchange"
-        if publisher == principal_of(author):
-            access.check_author(author, _WRITE, destination, kind)
-        is_subscription = all(access.author_may(author, operation, destination) for operation in (_READ, _WRITE))
-        return not is_subscription or access.author_denial(author, _READ, source, kind) is None
+        kind, may_read = "binding" if isinstance(link, Binding) else "exchange", False
+        for author in link.author.split(AUTHORS_SEPARATOR):
+            if publisher == principal_of(author):
+                self._access.check_author(author, _WRITE, destination, kind)
+            may_read |= self._access.author_denial(author, _READ, source, kind) is None
+        if may_read or not isinstance(link, Binding) or link.destination_type != "queue":
+            return True
+        queue = self._view.queue(link.virtual_host, link.destination)
+        return queue is None or queue.owner is None

@@ -17,7 +17,7 @@ from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOption
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, audited, log_change, log_failed_change
 from logcluster.broker.requests.quotas import Quotas
-from logcluster.broker.requests.route_rights import permissions_of
+from logcluster.broker.requests.route_rights import authors_with, permissions_of
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.catalog.records import Authored, key_of, with_author
 from logcluster.model.caller import Caller
@@ -135,7 +135,7 @@ class RoutingSession:
         exchange = self._signed(exchange, is_checked=not exists)
         with self._audited("declare_exchange", exchange.name, is_skipped=exists, type=exchange.type):
             await self._catalog.declare_exchange(exchange)
-        await self._take_over(exchange)
+        await self._add_author(exchange)
 
     async def delete_exchange(self, name: str, *, if_unused: bool = False) -> None:
         """Delete an exchange and its bindings."""
@@ -206,7 +206,7 @@ class RoutingSession:
             self._environment.quotas.changing(self.caller, 1)
         with self._audited("declare_queue", name, is_skipped=exists or is_exclusive, arguments=sorted(arguments)):
             queue = await self._catalog.declare_queue(wanted, self.owner)
-        await self._take_over(wanted)
+        await self._add_author(wanted)
         if self.owner is None:  # counting loads the queue, which a restore must not do while its topic is closed
             return queue, QueueCounts()
         try:
@@ -223,17 +223,16 @@ class RoutingSession:
             self._access.check(self.caller, operation, name)
         return with_author(entry, self._access.author_of_definition(self.caller) if permissions else "")
 
-    async def _take_over(self, declared: Exchange | NamedQueue | Binding) -> None:
-        """Replace the denied author of an entry that the caller has declared again, if the caller is permitted."""
+    async def _add_author(self, declared: Exchange | NamedQueue | Binding) -> None:
+        """Make a permitted caller an author of an entry that it has declared again."""
         access = self._access
         stored = self._catalog.view.entry(key_of(declared))
         if not isinstance(stored, Exchange | NamedQueue | Binding) or stored.author in ("", declared.author):
             return
-        permissions = permissions_of(stored)
-        if not all(access.author_may(stored.author, *one) for one in permissions) and all(
-            access.may(self.caller, *one) for one in permissions
-        ):
-            await self._catalog.take_over(stored, access.author_of_definition(self.caller))
+        if all(access.may(self.caller, *one) for one in permissions_of(stored)):
+            authors = authors_with(access, stored, access.author_of_definition(self.caller))
+            if authors != stored.author:
+                await self._catalog.take_over(stored, authors)
 
     async def delete_queue(self, name: str, *, if_unused: bool = False, if_empty: bool = False) -> int:
         """Delete a queue if it exists, and return the number of its ready messages."""
@@ -315,7 +314,7 @@ class RoutingSession:
         try:
             await change(binding, self.owner)
             if action == "bind":
-                await self._take_over(binding)
+                await self._add_author(binding)
         except BaseException as error:
             if is_audited:
                 log_failed_change(self.caller, record, error)
