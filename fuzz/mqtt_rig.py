@@ -126,6 +126,9 @@ class FakeSession:
         self.outgoing += outgoing
         self.receiver.on_outgoing()
 
+    def next_size_bytes(self) -> int:
+        return len(self.outgoing[0][2] or b"") if self.outgoing else 0
+
     def take(self, size_bytes_max: int) -> list[Outgoing]:
         self._expect(True, "take after close")
         count = 0

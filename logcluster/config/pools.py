@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
@@ -11,6 +11,8 @@ from logcluster.config.sections import Dynamic
 from logcluster.model.limits import MIB
 
 PoolBytes = Annotated[int, Meta(ge=1_024)]
+SHARE_DIVISORS: Final = {"amqp_messages": 4}
+"""The pools of which one user may take less than half."""
 
 
 class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -38,8 +40,9 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for AMQP channels, consumers, and unacknowledged or unsent deliveries."""
     amqp_commands_bytes_max: Dynamic[PoolBytes] = 16 * MIB
     """Memory for AMQP commands that wait in their channels. Beyond it, their connections are not read."""
-    amqp_messages_bytes_max: Dynamic[PoolBytes] = 136 * MIB
-    """Memory for the messages in exclusive queues, their dead letters, and uncommitted AMQP messages."""
+    amqp_messages_bytes_max: Dynamic[PoolBytes] = 272 * MIB
+    """Memory for the messages in exclusive queues, their dead letters, and uncommitted AMQP messages.
+    One user may take only a quarter."""
     definitions_bytes_max: Dynamic[PoolBytes] = 96 * MIB
     """Memory for the exchanges, bindings and AMQP, SQS and MNS queues that users declare in the whole cluster."""
     unconfirmed_messages_bytes_max: Dynamic[PoolBytes] = 128 * MIB

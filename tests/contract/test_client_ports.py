@@ -229,16 +229,37 @@ async def test_a_user_far_above_its_share_cannot_fill_another_socket(broker):
     await broker.until(lambda: client.is_closed, 1)
 
 
+@pytest.mark.parametrize(("size", "quarters"), [(70_000, 3), (7, 8)])
 @clause(("amqp", "mqtt"))  # `test_kafka_request_memory.py` has Kafka's fetches; SQS responses do not wait
-async def test_deliveries_wait_while_their_user_has_no_room(broker):
+async def test_deliveries_wait_while_their_user_has_no_room(broker, size, quarters):
     ann, bob = await broker.session("ann"), await broker.session("bob")
-    publish_to_ann, publish_to_bob = await ann.subscribe("a"), await bob.subscribe("b")
-    broker.buffers.add("ann", broker.buffers.share_bytes)
+    publish_to_ann, publish_to_bob = await ann.subscribe("a", size), await bob.subscribe("b", size)
+    broker.buffers.add("ann", broker.buffers.share_bytes * quarters // 4 + 1)
     bob.send(publish_to_ann + publish_to_bob)
     await asyncio.sleep(5)
     assert (b"payload" in ann.received, b"payload" in bob.received) == (False, True)
-    broker.buffers.add("ann", -1)
-    await broker.until(lambda: b"payload" in ann.received, 1)
+    broker.buffers.add("ann", -2)
+    await broker.until(lambda: b"payload" in ann.received, 3)
+
+
+@pytest.mark.parametrize("stalls_input", [False, True])
+@clause(("amqp", "mqtt"))
+async def test_a_busy_consumer_keeps_its_deliveries_and_does_not_stop_small_ones(broker, stalls_input):
+    busy, reading, bob = [await broker.session(user) for user in ("ann", "ann", "bob")]
+    large, small = await busy.subscribe("a", 900_000), await reading.subscribe("b")
+    broker.buffers.bytes_max = 1_000_000
+    busy.transport.pause_reading()
+    bob.send(large)
+    await broker.until(lambda: not broker.buffers.fits("ann", 1))
+    if stalls_input:
+        busy.send(busy.partial_request)
+    bob.send(small)
+    await broker.until(lambda: b"payload" in reading.received, 1)
+    await asyncio.sleep(20)
+    busy.transport.resume_reading()
+    await broker.until(lambda: b"payload" in busy.received)
+    await asyncio.sleep(1)
+    assert busy.is_closed == stalls_input
 
 
 @clause(("amqp",))

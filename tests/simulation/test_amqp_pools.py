@@ -9,8 +9,10 @@ from support.sim.teams import ANN, BOB, PASSWORD, ROOT, SETTINGS, Teams
 from logcluster.broker.catalog import client as catalog_client, writer
 from logcluster.broker.queues import bodies, log_reader, window
 from logcluster.broker.relay.carriers import LaneCarrier
+from logcluster.broker.relay.consuming.holders import DurableHolder
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.errors import Disconnected, LimitExceeded, Overloaded
+from logcluster.model.rights import AclOperation
 from logcluster.model.routing import entries
 from logcluster.node.cloud_messages import CloudMessaging
 from logcluster.node.queues import Queues
@@ -108,7 +110,7 @@ def with_pools(brokers=1, replicas=100, **sizes):
     return decorate
 
 
-@with_pools(amqp_messages=400_000)
+@with_pools(amqp_messages=800_000)
 async def test_stalled_exclusive_queues_take_only_their_users_share(scene):
     ann, bob = await scene.connect("ann"), await scene.connect("bob")
     await ann.fan_out(5, exclusive=True)
@@ -126,7 +128,7 @@ async def test_stalled_exclusive_queues_take_only_their_users_share(scene):
     await scene.wait(lambda: not scene.pool("amqp_messages").used_bytes and not scene.relay(0).users)
 
 
-@with_pools(amqp_messages=200_000)
+@with_pools(amqp_messages=400_000)
 async def test_expired_messages_behind_a_lasting_one_make_room(scene):
     ann = await scene.connect("ann")
     first, second = await ann.fan_out(2, exclusive=True)
@@ -137,7 +139,7 @@ async def test_expired_messages_behind_a_lasting_one_make_room(scene):
     assert await ann.declare(first, passive=True) == 1
 
 
-@with_pools(amqp_messages=200_000)
+@with_pools(amqp_messages=400_000)
 async def test_the_transactions_of_a_users_connections_have_one_share(scene):
     clients = first, second, bob = [await scene.connect(user, confirms=False) for user in ("ann", "ann", "bob")]
     await first.declare("events", exclusive=True)
@@ -236,6 +238,63 @@ async def test_too_many_unacknowledged_deliveries_lower_the_users_prefetch_to_on
     hoarder.close()
     await scene.world.sleep_ms(1_500)
     assert len(worker.arrived(Basic.Deliver)) == 8
+
+
+@with_pools(amqp_channels=2_000_000)
+async def test_a_consumer_that_holds_little_keeps_its_prefetch_beside_one_that_holds_the_share(scene):
+    hoarder, worker = [await scene.connect("ann", confirms=False) for _ in range(2)]
+    scene.pool("amqp_channels").add("ann", 900_000)
+    for name, client, prefetch in (("a", hoarder, 0), ("b", worker, 20)):
+        await client.declare(name, exclusive=True)
+        await client.call(Basic.QosOk, Basic.Qos(prefetch_count=prefetch))
+        await client.call(Basic.ConsumeOk, Basic.Consume(queue=name))
+        for _ in range(100):
+            client.publish(name)
+            await scene.world.sleep_ms(3)
+    scene.pool("amqp_channels").add("ann", -900_000)
+    assert len(hoarder.arrived(Basic.Deliver)) < 80 and len(worker.arrived(Basic.Deliver)) == 20
+
+
+@with_pools(amqp_channels=100_000)
+async def test_messages_wait_in_their_queue_while_there_is_no_memory_to_send_them(scene):
+    ann, buffers = await scene.connect("ann"), scene.pool("connection_buffers")
+    pushed, fetched = await ann.fan_out(2)
+    assert await ann.is_stored("", 70_000, "amq.fanout")
+    returned, give_back = [], DurableHolder.give_back
+    scene.patch(DurableHolder, "give_back", lambda *arguments: returned.append(give_back(*arguments)))
+    buffers.add("ann", buffers.bytes_max)
+    ann.send(Basic.Consume(queue=pushed, no_ack=True), Basic.Get(queue=fetched, no_ack=True))
+    await scene.world.sleep_ms(1_000)
+    assert (ann.arrived(ContentBody), len(returned)) == ([], 2)
+    buffers.add("ann", -buffers.bytes_max)
+    await scene.world.sleep_ms(500)
+    assert [one.redelivered for one in ann.arrived(Basic.Deliver | Basic.GetOk)] == [False, False]
+
+
+@with_pools(connection_buffers=4_000_000)
+async def test_a_busy_consumer_gets_a_small_buffer_while_its_user_is_short_of_memory(scene):
+    ann, bob = await scene.connect("ann"), await scene.connect("bob")
+    await ann.declare("jobs", exclusive=True)
+    for _ in range(40):
+        assert await bob.is_stored("jobs", 20_000)
+    scene.pool("connection_buffers").add("ann", 1_600_000)
+    ann.transport.pause_reading()
+    ann.send(Basic.Consume(queue="jobs", no_ack=True))
+    await scene.world.sleep_ms(500)
+    assert 0 < ann.transport.other.get_write_buffer_size() < 30_000
+
+
+@with_pools()
+async def test_only_the_exclusive_queue_of_a_denied_reader_stops_receiving(scene):
+    ann, bob = await scene.connect("ann"), await scene.connect("bob")
+    for name in ("exclusive", "durable"):
+        await ann.declare(name, **{name: True})
+        await ann.call(Queue.BindOk, Queue.Bind(queue=name, exchange="amq.fanout"))
+    await bob.declare("expiring", arguments={"x-message-ttl": 0, "x-dead-letter-exchange": "amq.fanout"})
+    async with scene.denied("amqp.amq.fanout", AclOperation.READ):
+        assert await bob.is_stored("", 1, "amq.fanout") and await bob.is_stored("expiring")
+        await scene.world.sleep_ms(2_000)
+    assert [await ann.declare(name, passive=True) for name in ("exclusive", "durable")] == [0, 2]
 
 
 @with_pools()

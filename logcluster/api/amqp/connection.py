@@ -278,7 +278,7 @@ class AmqpConnection(ClientConnection):
             takes_cancels=self._properties.takes_cancels,
             fail=self.fail,
             on_progress=self._on_progress,
-            has_room=self.has_room,
+            may_deliver=self.may_deliver,
         )
         self._open.gate.throttle(session.published(0))  # reconnecting does not escape the quota
         self._intake.reader.frame_bytes_max = self._tuning.frame_bytes_max

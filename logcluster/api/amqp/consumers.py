@@ -40,6 +40,7 @@ class _Subscription:
 
     Attributes:
         held: deliveries that wait for the socket or for a turn. Giving them back would change their order.
+        refused_bytes: the size of a delivery that was given back for lack of memory, until there is room for it.
     """
 
     consumer: Consumer
@@ -51,6 +52,7 @@ class _Subscription:
         self.prefix = methods.deliver_prefix(tag)
         self.held: deque[Delivered] = deque()
         self.is_cancelled = False
+        self.refused_bytes = 0
         self._owner = owner
 
     def receive(self, deliveries: Sequence[Delivered]) -> None:
@@ -207,22 +209,27 @@ class Consumers:
         context.held_bytes += size_bytes
         self._deliveries.held_bytes += size_bytes
         self._write(one)
-        if one.held and self._holds_too_much():
+        if one.held and self._holds_too_much(one):
+            one.refused_bytes = _size_bytes([one.held[0]])
             self._give_back(one)
         self.refill_soon()
 
-    def _holds_too_much(self) -> bool:
+    def _holds_too_much(self, one: _Subscription) -> bool:
         self._deliveries.recount()
         context = self._context
-        return context.held_bytes > HELD_BYTES_MAX or (self._prefetch.is_restricted and not context.has_room())
+        return context.held_bytes > HELD_BYTES_MAX or (
+            self._prefetch.restriction > 0 and not context.may_deliver(_size_bytes([one.held[0]]))
+        )
 
     def _write(self, one: _Subscription) -> None:
         context, source, number = self._context, one.source, self._number
         link, add_tag, is_no_ack = context.link, self._deliveries.unsettled.add, one.window.is_no_ack
         room, turns = self._prefetch.room(one.window), context.listener.turns
         sent: list[Delivered] = []
-        has_room = context.has_room()
+        has_room = context.may_deliver(DELIVERY_OVERHEAD_BYTES)
         while has_room and one.held and len(sent) < room and not link.is_full:
+            if link.is_narrow and not context.may_deliver(_size_bytes([one.held[0]])):
+                break
             if turns.is_full and self._own_turn_cost <= 0 and _has_large_properties(one.held[0]):
                 self._yield()
                 break
@@ -295,14 +302,16 @@ class Consumers:
             if one.held:
                 self._write(one)
         self._deliveries.recount()
-        if self._prefetch.is_restricted and subscriptions and self._retry_timer is None:
+        if self._prefetch.restriction and subscriptions and self._retry_timer is None:
             self._retry_timer = asyncio.get_running_loop().call_later(RESTRICTED_RETRY_S, self._retry)
         turn = self._turn()
         for one in subscriptions:
             window = one.window
+            if one.refused_bytes and context.may_deliver(one.refused_bytes):
+                one.refused_bytes = 0
             is_paused = context.link.is_full or self._quota_timer is not None or one.is_cancelled or one.held
             is_waiting = turn is not None and turn is not one and not window.is_no_ack
-            wanted = 0 if is_paused or is_waiting else self._prefetch.wanted_credit(window)
+            wanted = 0 if is_paused or is_waiting or one.refused_bytes else self._prefetch.wanted_credit(window)
             if window.credit > (self._prefetch.room(window) if wanted else 0):
                 window.credit = 0
                 one.consumer.withdraw()

@@ -31,7 +31,7 @@ class ConnectionContext:
         user_name: what the `user_id` property must be.
         fail: closes the connection; the second argument identifies the method that failed.
         on_progress: called when a command that had to wait has completed.
-        has_room: whether deliveries may be written. If not, the consumers are refilled when they may.
+        may_deliver: see `ClientConnection.may_deliver`. After a refusal, the consumers are refilled.
         backlog_bytes: of the commands that wait or run in all channels.
         held_bytes: of the deliveries that wait for the socket.
         is_ending: no more messages are handed to the client.
@@ -47,7 +47,7 @@ class ConnectionContext:
     takes_cancels: bool
     fail: Callable[[AmqpError, bytes], None]
     on_progress: Callable[[], None]
-    has_room: Callable[[], bool]
+    may_deliver: Callable[..., bool]
     backlog_bytes: int = 0
     held_bytes: int = 0
     consumer_count: int = 0

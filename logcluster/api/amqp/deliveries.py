@@ -20,7 +20,11 @@ SOURCE_BYTES: Final = 2_500
 UNSETTLED_BYTES: Final = 450
 """The body of a delivery is not kept, so this does not depend on its size."""
 HEADROOM_DIVISOR: Final = 32
-"""Deliveries leave this part of the pool free in each share, so that the user can still start consumers."""
+"""Consumers that hold much leave this part of the pool free in each share, for those that hold little."""
+LAST_HEADROOM_DIVISOR: Final = 256
+"""Those leave this part free, so that the user can still start consumers."""
+SMALL_CONSUMER_DIVISOR: Final = 200
+"""A consumer holds little up to this part of the pool: about 1,100 messages by default."""
 
 
 class Source:
@@ -74,7 +78,7 @@ class Deliveries:
         self.recount()
 
     def recount(self) -> None:
-        """Update the user's charge and `prefetch.is_restricted`. Callers do this once for many messages."""
+        """Update the user's charge and `prefetch.restriction`. Callers do this once for many messages."""
         if self._is_released:
             return
         pool = self._pool
@@ -82,13 +86,17 @@ class Deliveries:
         if change := size_bytes + self.held_bytes - self._charged_bytes:
             self._charged_bytes += change
             pool.add(self._user, change)
-        # A pool that others have filled keeps a small reserve for each user, which is less than the headroom.
-        is_restricted = pool.used_bytes > pool.bytes_max // 4 and not pool.fits(
-            self._user, min(pool.held_by(self._user), pool.bytes_max // HEADROOM_DIVISOR)
-        )
-        if is_restricted and not self.prefetch.is_restricted:
-            self._context.report(pool.limit)
-        self.prefetch.is_restricted = is_restricted
+        restriction = 0
+        if pool.used_bytes > pool.bytes_max // 4 and not self._has_headroom(HEADROOM_DIVISOR):
+            restriction = 1
+            if self._has_headroom(LAST_HEADROOM_DIVISOR):
+                restriction = max(1, pool.bytes_max // SMALL_CONSUMER_DIVISOR // UNSETTLED_BYTES)
+            if not self.prefetch.restriction:
+                self._context.report(pool.limit)
+        self.prefetch.restriction = restriction
+
+    def _has_headroom(self, divisor: int) -> bool:
+        return self._pool.has_headroom(self._user, self._pool.bytes_max // divisor)
 
     def check_room(self) -> None:
         """Raises `LimitExceeded` if the user's share has no room for another consumer or fetched message."""

@@ -15,6 +15,7 @@ from logcluster.model.routing.messages import receipt
 FETCHERS_MAX: Final = 64
 """A channel that gets from more queues closes the fetcher that it has not used for longest."""
 COUNT_MAX: Final = 2**32 - 1
+MEMORY_POLL_MS: Final = 100
 
 
 class Fetchers:
@@ -29,6 +30,13 @@ class Fetchers:
 
     async def get(self, name: str, *, is_no_ack: bool) -> None:
         """Send the next message of a queue, or `basic.get-empty`."""
+        context = self._context
+        while not await self._try_get(name, is_no_ack):
+            while not (self._is_closed or context.is_ending or context.may_deliver(0, is_awaited=True)):
+                await context.listener.clock.sleep_ms(MEMORY_POLL_MS)
+
+    async def _try_get(self, name: str, is_no_ack: bool) -> bool:
+        """Return False if the user has no memory for the response."""
         context, number = self._context, self._number
         if wait_ms := context.session.delivered(0):
             await context.listener.clock.sleep_ms(wait_ms)
@@ -36,15 +44,18 @@ class Fetchers:
             await context.link.unclogged()
             queue = await context.session.readable_queue(name)
             if self._is_closed or context.is_ending:
-                return
+                return True
             self._deliveries.check_room()
             fetcher, source = self._fetcher(queue)
             delivered, ready_count = await fetcher.get()
         if self._is_closed or context.link.is_muted:  # closing the fetcher requeues the message
-            return
+            return True
         if delivered is None:
             context.link.send(methods.encode(number, methods.Basic.GetEmpty))
-            return
+            return True
+        if not context.may_deliver(1, is_awaited=True):
+            fetcher.give_back([delivered])
+            return False
         exchange, key, properties, body = source.content(delivered)
         method = methods.encode(
             number,
@@ -58,6 +69,7 @@ class Fetchers:
         context.link.send(method + content_frames(number, properties, body, context.frame_bytes_max))
         self._deliveries.sent(source, [delivered], is_no_ack=is_no_ack)
         context.session.delivered(len(properties) + len(body))
+        return True
 
     def _fetcher(self, queue: NamedQueue) -> tuple[Fetcher, Source]:
         found = self._by_queue.pop(queue.id, None)

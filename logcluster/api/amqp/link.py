@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from logcluster.api.connections.socket import ClientSocket
+from logcluster.api.connections.socket import NARROW_BYTES, ClientSocket
 from logcluster.core.amqp.frames import HEARTBEAT_FRAME
 from logcluster.model.limits import KIB, MIB
 from logcluster.rpc.lane.connection import write_parts
@@ -49,7 +49,7 @@ class Link(ClientSocket):
             return
         self._out.append(data)
         self._out_bytes += len(data)
-        if self._out_bytes >= FLUSH_BYTES:
+        if self._out_bytes >= (NARROW_BYTES if self.is_narrow else FLUSH_BYTES):
             self._write()
         elif not self._is_flush_due:
             self._flush_soon()

@@ -22,6 +22,7 @@ RULES: Final = PortRules(
     "listeners.connections_max",
     read_bytes_max=256 * KIB,
     write_buffer_bytes=MIB,
+    pushes=True,
     check_interval_ms=1_000,
     handshake_timeout_ms=10_000,
     revokes_at_once=True,

@@ -54,12 +54,12 @@ class Prefetch:
 
     Attributes:
         shared_limit: the prefetch count of `basic.qos` with `global`; 0 is unlimited.
-        is_restricted: the user is short of memory, so each consumer has a prefetch count of 1.
+        restriction: the highest prefetch count while the user is short of memory; otherwise 0.
     """
 
     def __init__(self) -> None:
         self.shared_limit = 0
-        self.is_restricted = False
+        self.restriction = 0
         self._limit = 0
         self._unsettled_count = 0
         self._windows: dict[Window, None] = {}
@@ -93,8 +93,8 @@ class Prefetch:
         room = window.limit - window.unsettled_count if window.limit else sys.maxsize
         if self.shared_limit:
             room = min(room, self.shared_limit - self._unsettled_count)
-        if self.is_restricted:
-            room = min(room, 1 - window.unsettled_count)
+        if self.restriction:
+            room = min(room, self.restriction - window.unsettled_count)
         return max(0, room)
 
     def wanted_credit(self, window: Window) -> int:

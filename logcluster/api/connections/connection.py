@@ -24,6 +24,9 @@ CLOGGED_TIMEOUT_MS: Final = 60_000
 LINGER_TIMEOUT_MS: Final = 2_000
 FLUSH_TIMEOUT_MS: Final = 10_000
 """For the client to take the output that remains when the connection closes."""
+DELIVERIES_FLUSH_TIMEOUT_MS: Final = 30 * 60_000
+"""The same, if it is closed for its buffers and they hold deliveries, of which there may be no other copy."""
+SMALL_DELIVERY_BYTES_MAX: Final = 64 * KIB
 UNCOUNTED_BYTES_MAX: Final = 2 * KIB
 """A connection that holds no more is never closed to free its user's buffers."""
 
@@ -49,9 +52,9 @@ class ClientConnection(LaneProtocol, ABC):
     """
 
     __slots__ = (
-        "_clogged_ms", "_counted_bytes", "_is_counting", "_is_external", "_rights_version", "_sample_ms",
-        "_sampled_bytes", "caller", "certificate", "deadline_ms", "is_lost", "listener", "login", "peer", "socket",
-        "user",
+        "_clogged_ms", "_counted_bytes", "_delivery_samples", "_is_counting", "_is_external", "_keeps_output",
+        "_rights_version", "_sample_ms", "_sampled_bytes", "caller", "certificate", "deadline_ms", "is_lost",
+        "listener", "login", "peer", "socket", "user",
     )  # fmt: skip
 
     def __init__(self, listener: ClientListener, *, is_external: bool) -> None:
@@ -62,6 +65,9 @@ class ClientConnection(LaneProtocol, ABC):
         self.is_lost, self._is_counting, self._is_external = False, True, is_external
         self._rights_version = listener.rights_version
         self._clogged_ms = self._counted_bytes = self._sample_ms = self._sampled_bytes = 0
+        self._delivery_samples = 0
+        """Positive while the output may hold deliveries. Each sample that finds no output decreases it."""
+        self._keeps_output = False
 
     # What a protocol supplies, besides `buffer_updated`
 
@@ -143,7 +149,8 @@ class ClientConnection(LaneProtocol, ABC):
         self.socket.is_full = True
         if self.user is not None:
             # Not all output can wait for `has_room`, and a burst of it must not wait for the next check.
-            if self.listener.buffers.held_by(self.user) > 2 * self.listener.buffers.share_bytes:
+            buffers = self.listener.buffers
+            if not self._delivery_samples and buffers.held_by(self.user) > 2 * buffers.share_bytes:
                 asyncio.get_running_loop().call_soon(self._evict_for_buffers)
             self.account()
 
@@ -208,14 +215,37 @@ class ClientConnection(LaneProtocol, ABC):
     # Memory
 
     def has_room(self) -> bool:
-        """Return whether deliveries may be written. If not, `on_writable` follows."""
-        buffers = self.listener.buffers
+        """Return whether a large response may be written. If not, `on_writable` follows."""
         if self.socket.is_full:
             return False
-        if not buffers.used_bytes or self.user is None or buffers.fits(self.user, 1):
+        if self.user is None or self.listener.has_room(self.user):
             return True
         self.listener.wait_for_room(self, self.user)
         return False
+
+    def may_deliver(self, size_bytes: int, *, is_awaited: bool = False) -> bool:
+        """Return whether a delivery may be written. If not, `on_writable` follows.
+
+        This bounds the memory of deliveries, so the connection is not closed for them. While the user is short of
+        memory, small ones still go to the sockets that are being read.
+
+        Args:
+            size_bytes: 0 if no message would be written.
+            is_awaited: it is a response, which counts as small and may follow a full buffer.
+        """
+        listener, socket, user = self.listener, self.socket, self.user
+        if user is not None and (listener.buffers.used_bytes or socket.unsent_bytes()):
+            self.account()
+            if not listener.has_room(user):
+                socket.set_narrow(True, listener.rules.write_buffer_bytes)
+                if not ((is_awaited or size_bytes <= SMALL_DELIVERY_BYTES_MAX) and listener.may_overdraw(user)):
+                    listener.wait_for_room(self, user)
+                    return False
+        if socket.is_full and not is_awaited:
+            return False
+        if size_bytes:
+            self._delivery_samples = 2  # the next sample may precede the write
+        return True
 
     def account(self) -> None:
         """Count the memory now. Without a `user`, call this after every read; it may evict the connection."""
@@ -237,9 +267,19 @@ class ClientConnection(LaneProtocol, ABC):
         self._count(size_bytes if is_stalled else unsent_bytes)
         self._clogged_ms = self._clogged_ms + self._sample_ms if self.socket.is_clogged and size_bytes >= before else 0
         self._sample_ms = 0
-        if is_stalled and not self.listener.buffers.fits(user, 1):
+        if self._delivery_samples or self.socket.is_narrow:
+            self.socket.set_narrow(not self.listener.has_room(user), self.listener.rules.write_buffer_bytes)
+            if not unsent_bytes:
+                self._delivery_samples = max(0, self._delivery_samples - 1)
+            if self.socket.is_narrow and not self.socket.is_full:
+                self.on_writable()  # small deliveries may fit again before `has_room`
+        has_deliveries = bool(self._delivery_samples and unsent_bytes)
+        is_paced = has_deliveries and size_bytes - unsent_bytes <= UNCOUNTED_BYTES_MAX
+        if is_stalled and not is_paced and not self.listener.buffers.fits(user, 1):
+            self._keeps_output = has_deliveries
             self._evict_for_buffers()
         elif self._clogged_ms >= CLOGGED_TIMEOUT_MS:
+            self._keeps_output = has_deliveries
             self.refuse(Cause.NOT_READING, f"the client has not read its responses for {CLOGGED_TIMEOUT_MS // 1000} s")
 
     def _evict_for_buffers(self) -> None:
@@ -249,10 +289,11 @@ class ClientConnection(LaneProtocol, ABC):
 
     def _evict(self, message: str = EVICTED) -> None:
         self.listener.budget.evictions_total += 1
-        self._count(0)
-        self._is_counting = False
-        if self.socket.unsent_bytes():  # a close would keep them
-            abort_later(self.socket.transport, 0)
+        if not self._keeps_output:
+            self._count(0)
+            self._is_counting = False
+            if self.socket.unsent_bytes():  # a close would keep them
+                abort_later(self.socket.transport, 0)
         self.refuse(Cause.EVICTED, message)
 
     def on_stalled(self) -> None:
@@ -286,9 +327,10 @@ class ClientConnection(LaneProtocol, ABC):
     def close(self, *, lingers: bool = False) -> None:
         """End the output as `ClientSocket.shut` does, and cut the connection if the client does not follow."""
         was_shut = self.socket.is_shut
-        self.socket.shut(lingers=lingers)
+        self.socket.shut(lingers=lingers or self._keeps_output)
         if not was_shut:
-            self.deadline_ms = FLUSH_TIMEOUT_MS if self.socket.unsent_bytes() else LINGER_TIMEOUT_MS
+            flush_ms = DELIVERIES_FLUSH_TIMEOUT_MS if self._keeps_output else FLUSH_TIMEOUT_MS
+            self.deadline_ms = flush_ms if self.socket.unsent_bytes() else LINGER_TIMEOUT_MS
             self.account()
 
     def displace(self) -> None:
@@ -298,6 +340,7 @@ class ClientConnection(LaneProtocol, ABC):
 
     def abort(self) -> None:
         """Close and release at once, without waiting for any work."""
+        self._keeps_output = False
         self.on_abort()
         self.close()
         self.release()

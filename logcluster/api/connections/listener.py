@@ -38,6 +38,7 @@ class PortRules(NamedTuple):
         slots_setting: the setting that limits its connections.
         revokes_at_once: rights are checked on accepting and on every change, not only at the next periodic check.
         accepts_when_unavailable: a starting or isolated broker refuses each request instead of the connection.
+        pushes: it sends deliveries without a request, so a busy client leaves them unread.
     """
 
     name: str
@@ -48,6 +49,7 @@ class PortRules(NamedTuple):
     handshake_timeout_ms: int
     revokes_at_once: bool = False
     accepts_when_unavailable: bool = False
+    pushes: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,8 +178,19 @@ class ClientListener(ABC):
             for connection in self:
                 connection.check_rights()
 
+    def has_room(self, user: str) -> bool:
+        """Whether output of any size may be written. Busy consumers must leave a part of their user's share free."""
+        return self.buffers.has_headroom(user, self.buffers.share_bytes // 4 if self.rules.pushes else 1)
+
+    def may_overdraw(self, user: str) -> bool:
+        """Whether output that is unlikely to stay in memory may be written."""
+        pool = self.buffers
+        return pool.fits(user, 1) or (
+            pool.held_by(user) < 2 * pool.share_bytes and pool.used_bytes < 2 * pool.bytes_max
+        )
+
     def wait_for_room(self, connection: Connection, user: str) -> None:
-        """Call `on_writable` when the user is within its share of `buffers` again."""
+        """Call `on_writable` when the user `has_room` again."""
         if not self._waiting:
             asyncio.get_running_loop().call_soon(self._wake_waiting)
         self._waiting[user][connection] = None
@@ -188,7 +201,7 @@ class ClientListener(ABC):
         for user, waiting in list(self._waiting.items()):
             if not waiting:
                 del self._waiting[user]
-            elif self.buffers.fits(user, 1):
+            elif self.has_room(user):
                 loop.call_soon(waiting.popitem(last=False)[0].on_writable)
                 delay_ms = 0
         if self._waiting:

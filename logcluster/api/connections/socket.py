@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import Final
 
 from logcluster.broker.authentication.identity import Peer
+from logcluster.model.limits import KIB
 from logcluster.rpc.callers import host_of
 from logcluster.rpc.lane.network import prepare_transport
+
+NARROW_BYTES: Final = 8 * KIB
 
 
 class ClientSocket:
@@ -17,17 +21,18 @@ class ClientSocket:
         is_full: the transport's buffer is full, so deliveries must wait.
         is_clogged: responses have piled up behind a full buffer, so input must wait too. Until then it is served,
             because a blocking client may not read before it has finished writing.
+        is_narrow: memory is short, so the socket is full or clogged after `NARROW_BYTES`.
         is_shut: the output has ended.
     """
 
-    __slots__ = ("_piled_bytes", "is_clogged", "is_full", "is_reading", "is_shut", "transport")
+    __slots__ = ("_piled_bytes", "is_clogged", "is_full", "is_narrow", "is_reading", "is_shut", "transport")
 
     def __init__(self, transport: asyncio.Transport, write_buffer_bytes: int) -> None:
         prepare_transport(transport)
         transport.set_write_buffer_limits(high=write_buffer_bytes)
         self.transport = transport
         self.is_reading = True
-        self.is_full = self.is_clogged = self.is_shut = False
+        self.is_full = self.is_clogged = self.is_narrow = self.is_shut = False
         self._piled_bytes = 0
 
     def unsent_bytes(self) -> int:
@@ -39,7 +44,12 @@ class ClientSocket:
     def pile(self, size_bytes: int, clogged_bytes: int) -> None:
         """Count a response that is written although the buffer is full."""
         self._piled_bytes += size_bytes
-        self.is_clogged = self._piled_bytes >= clogged_bytes
+        self.is_clogged = self._piled_bytes >= (NARROW_BYTES if self.is_narrow else clogged_bytes)
+
+    def set_narrow(self, is_narrow: bool, write_buffer_bytes: int) -> None:
+        if is_narrow != self.is_narrow and not self.transport.is_closing():
+            self.is_narrow = is_narrow
+            self.transport.set_write_buffer_limits(high=NARROW_BYTES if is_narrow else write_buffer_bytes)
 
     def set_writable(self) -> None:
         self.is_full, self.is_clogged, self._piled_bytes = False, False, 0

@@ -167,7 +167,11 @@ class MqttConnection(ClientConnection):
                 cost += conversation.read(intake)
             if intake.lease is not None or intake.needed_bytes > UNRESERVED_BYTES_MAX:
                 self._reserve(conversation)
-            if conversation.has_outgoing and not self._has_ended_input and self.has_room():
+            if (
+                conversation.has_outgoing
+                and not self._has_ended_input
+                and self.may_deliver(conversation.next_size_bytes())
+            ):
                 cost += conversation.deliver()
         if link.websocket is not None and link.websocket.can_decode and intake.has_room:
             self.wake()

@@ -339,6 +339,9 @@ class Conversation:
 
     # Output
 
+    def next_size_bytes(self) -> int:
+        return self._session.next_size_bytes()
+
     def deliver(self) -> int:
         """Send a share of what the session has, and return the cost."""
         # SUBACK precedes the subscription's messages if it can.

@@ -28,6 +28,7 @@ RULES: Final = PortRules(
     "mqtt.connections_max",
     read_bytes_max=64 * KIB,
     write_buffer_bytes=64 * KIB,
+    pushes=True,
     check_interval_ms=CHECK_INTERVAL_MS,
     handshake_timeout_ms=CONNECT_TIMEOUT_MS,
 )

@@ -87,6 +87,9 @@ class ClientSession(Protocol):
     async def unsubscribe(self, topic_filters: Sequence[bytes]) -> list[int]:
         """Return the reason code for each filter. Raises as `subscribe`."""
 
+    def next_size_bytes(self) -> int:
+        """Return the size of the next message for `take`, or 0."""
+
     def take(self, size_bytes_max: int) -> list[Outgoing]:
         """Return the next packets to send, within the client's receive maximum. The last may exceed the size.
 

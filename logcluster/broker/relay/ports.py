@@ -41,6 +41,9 @@ class Holder(Protocol):
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
         """Report an outcome. It is retried until it is stored, or the queue is gone. A `receipt` is enough."""
 
+    def give_back(self, deliveries: Sequence[Delivered]) -> None:
+        """Return messages that the client has never seen. They do not count as delivered."""
+
     async def flush(self) -> None:
         """Wait until all outcomes so far are stored. Raises `RequestTimedOut` if they are not; retries continue."""
 
@@ -56,9 +59,6 @@ class Consumer(Holder, Protocol):
 
     def withdraw(self) -> None:
         """Take back the unused credit. Deliveries that are already on their way still arrive."""
-
-    def give_back(self, deliveries: Sequence[Delivered]) -> None:
-        """Return messages that the client has never seen. They do not count as delivered."""
 
     async def cancel(self) -> None:
         """Stop deliveries; none arrives after this returns. The consumer keeps its unsettled messages."""

@@ -340,6 +340,9 @@ class MqttSession:
 
     # Receiving
 
+    def next_size_bytes(self) -> int:
+        return self._attachment.window.next_size_bytes()
+
     def take(self, size_bytes_max: int) -> list[Outgoing]:
         requests, attachment = self._requests, self._attachment
         if self._delivery_timer is not None or not attachment.window.has_outgoing or attachment.error is not None:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, ItemsView
 from typing import Final
 
-from logcluster.config.pools import PoolsSection
+from logcluster.config.pools import SHARE_DIVISORS, PoolsSection
 from logcluster.core.rights.pools import Pool
 from logcluster.model.abbreviation import abbreviated
 from logcluster.runtime.clock import Clock
@@ -33,7 +33,13 @@ class Pools:
     ) -> None:
         self.has_shares = has_shares
         self._pools = {
-            name: Pool(f"pools.{name}_bytes_max", size, has_shares=has_shares, on_refused=self.report)
+            name: Pool(
+                f"pools.{name}_bytes_max",
+                size,
+                has_shares=has_shares,
+                on_refused=self.report,
+                share_divisor=SHARE_DIVISORS.get(name, 2),
+            )
             for name, size in section.sizes().items()
         }
         self.refusals = Counter({pool.limit: 0 for pool in self._pools.values()})

@@ -95,6 +95,9 @@ class Window:
     def has_outgoing(self) -> bool:
         return bool(self._queue or self._releasing)
 
+    def next_size_bytes(self) -> int:
+        return len(self._queue[0][3]) if self._queue else 0
+
     def reattach(self, source: Source) -> None:
         """Continue the session on a new link."""
         self.source = source

@@ -22,8 +22,8 @@ from logcluster.record.priority import priority_of
 QUEUE_MESSAGES_MAX: Final = 100_000
 QUEUE_BYTES_MAX: Final = 64 * MIB
 SHORT_QUEUE_BYTES: Final = 16 * KIB
-HEADROOM_DIVISOR: Final = 64
-"""This part of the pool is left in each share for short queues, so that stalled queues do not stop working ones."""
+HEADROOM_DIVISOR: Final = 32
+"""This part of each share is left for short queues, so that stalled queues do not stop working ones."""
 DELIVERIES_PER_STEP: Final = 1_024
 LENGTH_LIMIT: Final = "queue_length"
 SIZE_LIMIT: Final = "exclusive_queue_size"
@@ -223,7 +223,7 @@ class LightQueue(Generic[Key]):
                 limit=SIZE_LIMIT,
             )
         pool = memory.pool
-        headroom_bytes = 0 if self._memory_bytes < SHORT_QUEUE_BYTES else pool.bytes_max // HEADROOM_DIVISOR
+        headroom_bytes = 0 if self._memory_bytes < SHORT_QUEUE_BYTES else pool.share_bytes // HEADROOM_DIVISOR
         if not pool.fits(self.user, size_bytes + headroom_bytes):
             cost = sum(memory.cost(self.user, message, size) for message, size in zip(messages, sizes, strict=True))
             if not pool.fits(self.user, cost + headroom_bytes):

@@ -1,7 +1,7 @@
 """Pools: byte budgets that the users of one broker share.
 
-One user may hold half of a pool. The last eighth is reserved for users who hold little, so that several users at their
-limits still leave room for the others. A cluster without users has no shares.
+One user may usually hold half of a pool. The last eighth is reserved for users who hold little, so that several users
+at their limits still leave room for the others. A cluster without users has no shares.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ class Pool:
         limit: the name of the setting that sizes the pool.
         has_shares: returns whether the cluster has users.
         on_refused: called with `limit` and the user for each refusal.
+        share_divisor: the pool is this many times the share of one user.
     """
 
-    __slots__ = ("_has_shares", "_held", "_on_refused", "bytes_max", "limit", "used_bytes")
+    __slots__ = ("_has_shares", "_held", "_on_refused", "_share_divisor", "bytes_max", "limit", "used_bytes")
 
     def __init__(
         self,
@@ -39,10 +40,12 @@ class Pool:
         *,
         has_shares: Callable[[], bool] = lambda: True,
         on_refused: Callable[[str, str], None] = lambda _limit, _user: None,
+        share_divisor: int = 2,
     ) -> None:
         self.limit = limit
         self.bytes_max = bytes_max
         self.used_bytes = 0
+        self._share_divisor = share_divisor
         self._has_shares = has_shares
         self._on_refused = on_refused
         self._held: dict[str, int] = {}
@@ -50,7 +53,7 @@ class Pool:
     @property
     def share_bytes(self) -> int:
         """The most that one user may hold."""
-        return self.bytes_max // 2 if self._has_shares() else self.bytes_max
+        return self.bytes_max // self._share_divisor if self._has_shares() else self.bytes_max
 
     @property
     def largest_user_bytes(self) -> int:
@@ -62,18 +65,22 @@ class Pool:
     def fits(self, user: str, size: int) -> bool:
         """Return whether the user may take `size` more bytes. A change that takes nothing always fits."""
         used, bytes_max = self.used_bytes + size, self.bytes_max
-        if used <= bytes_max // 2 or size <= 0:
+        if used <= bytes_max // self._share_divisor or size <= 0:
             return True
         if not self._has_shares():
             return used <= bytes_max
         held = self._held.get(user, 0) + size
-        if held > bytes_max // 2:
+        if held > bytes_max // self._share_divisor:
             return False
         if held <= bytes_max // SMALL_USER_DIVISOR:
             # A failover or a lowered setting can put one user above the share. The others do not pay for that.
             return used <= bytes_max or used - self._excess_bytes() <= bytes_max
         unreserved = bytes_max - bytes_max // RESERVE_DIVISOR
         return used <= unreserved or used - self._excess_bytes() <= unreserved
+
+    def has_headroom(self, user: str, size: int) -> bool:
+        """Like `fits`, but a user who holds less only needs room to double that, so it can use the reserve."""
+        return self.fits(user, min(self.held_by(user) + 1, size))
 
     def check(self, user: str, size: int) -> None:
         """Raise `LimitExceeded`, and report it, unless the size fits. This takes nothing: call `add` too."""
@@ -99,7 +106,7 @@ class Pool:
         return Account(self)
 
     def _excess_bytes(self) -> int:
-        return max(0, self.largest_user_bytes - self.bytes_max // 2)
+        return max(0, self.largest_user_bytes - self.bytes_max // self._share_divisor)
 
 
 class Account:

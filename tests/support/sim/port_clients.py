@@ -129,11 +129,11 @@ class AmqpClient(PortClient):
     async def _ping(self):
         return self._conclusion(await self.call(Basic.Qos))
 
-    async def subscribe(self, name):
+    async def subscribe(self, name, size=7):
         """Return what publishes a message to this client."""
         await self.call(Queue.Declare, queue=name, exclusive=True)
-        await self.call(Basic.Consume, queue=name)
-        return publish_frames(name, b"payload")
+        await self.call(Basic.Consume, queue=name, no_ack=True)
+        return publish_frames(name, b"payload".rjust(size))
 
     def _conclusion(self, reply):
         return SERVED if not isinstance(reply, Connection.Close) else RETRY if reply.reply_code == 320 else DENIED
@@ -160,10 +160,10 @@ class MqttClient(PortClient):
         self.send(b"\xc0\0")
         return self._conclusion((await self.packet() + b"\0")[1])
 
-    async def subscribe(self, letter):
+    async def subscribe(self, letter, size=7):
         self.send(b"\x82\7\0\1\0\0\1" + letter.encode() + b"\0")
         await self.packet()
-        return encode(packets.Publish(letter.encode(), b"payload"), packets.V5)
+        return encode(packets.Publish(letter.encode(), b"payload".rjust(size)), packets.V5)
 
     def _conclusion(self, reason):
         return SERVED if not reason else RETRY if reason in {0x88, 0x89, 0x8B, 0x97} else DENIED

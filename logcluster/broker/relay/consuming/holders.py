@@ -55,7 +55,7 @@ class DurableHolder:
         self._settle(deliveries, _KINDS[outcome])
 
     def give_back(self, deliveries: Sequence[Delivered]) -> None:
-        """See `Consumer.give_back`."""
+        """See `Holder.give_back`."""
         self._settle(deliveries, Operation.KIND_GIVE_BACK)
 
     def _settle(self, deliveries: Sequence[Delivered], kind: Operation.Kind.ValueType) -> None:
