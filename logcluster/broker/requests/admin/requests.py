@@ -282,7 +282,7 @@ class AdminRequests:
                 config = None if self._settings is None else self._settings.static
                 controller = ActiveController(driver, self._quorum, self._time_ms, config, self.balancer, self.seals)
                 if isinstance(request, CreateTopics | CreatePartitions):
-                    request = replace(request, share=self._share_of(caller, driver.committed))
+                    request = replace(request, share=self._share_of(caller, driver))
                 return await self._execute(controller, caller, request)
             except NotController as error:
                 # This node lost the leadership a moment ago, and applied nothing.
@@ -300,10 +300,13 @@ class AdminRequests:
 
         return await self._client.call(there, timeout_ms=FORWARD_TIMEOUT_MS, retry_unknown=False)
 
-    def _share_of(self, caller: Caller, image: MetadataImage) -> ReplicaShare:
+    def _share_of(self, caller: Caller, driver: ControllerDriver) -> ReplicaShare:
+        if self._settings is None:
+            return UNLIMITED
+        image = driver.committed
         user = UserIndex().find(image.rights.users, caller.principal)
         is_exempt = caller.is_node or caller.principal == NODE_USER or (user is not None and user.is_super)
-        if is_exempt or image.rights.is_open or image.feature_level < TOPIC_OWNERS_LEVEL or self._settings is None:
+        if is_exempt or image.rights.is_open or image.feature_level < TOPIC_OWNERS_LEVEL:
             return UNLIMITED
         return ReplicaShare(caller.principal, self._settings.current.broker.replicas_per_user_max)
 
