@@ -7,7 +7,6 @@ lacks (lookaround, backreferences) are rejected when the member subscribes.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from functools import lru_cache
 from typing import Any, Final
 
 import re2
@@ -24,7 +23,7 @@ from logcluster.model.rights import AclOperation, ResourceType
 
 _MEMORY_BYTES_MAX: Final = 1 << 20
 """Of one compiled expression."""
-_COMPILED_MAX: Final = 1_000
+_MATCHES_CACHED_MAX: Final = 1_000
 _OPTIONS: Final = re2.Options()
 _OPTIONS.log_errors = False
 _OPTIONS.max_mem = _MEMORY_BYTES_MAX
@@ -64,6 +63,8 @@ class GroupTopics:
             found = tuple(
                 sorted(name for name in self.image.topic_ids if not is_internal(name) and expression.fullmatch(name))
             )
+            if len(self._matching) >= _MATCHES_CACHED_MAX:
+                self._matching.clear()
             self._matching[regex] = found
         return found
 
@@ -111,8 +112,8 @@ class CurrentTopics:
         return self._topics
 
 
-@lru_cache(maxsize=_COMPILED_MAX)
 def _compiled(regex: str) -> Any:
+    """The library caches 128 expressions."""
     try:
         return re2.compile(regex, _OPTIONS)  # type: ignore[no-untyped-call]
     except (re2.error, UnicodeError) as error:
