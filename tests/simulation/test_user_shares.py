@@ -9,6 +9,7 @@ from support.sim.teams import ANN, BOB, with_teams
 
 from logcluster.broker.requests import pools as pools_module
 from logcluster.broker.requests.fetch import FetchPartition
+from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LimitExceeded, LogClusterError
 
 
@@ -117,3 +118,19 @@ async def test_lane_connections(teams):
             lane.slots.arrived(silent)
         assert lane.slots.clients == 20
         await (await stack.enter_async_context(await teams._client("bob"))).admin.list_topics()
+
+
+@with_teams()
+async def test_a_running_worker_outlasts_a_full_pool(teams):
+    await teams.root.admin.create_topic("t", partitions=1)
+    async with teams.ann.queue("t", group="g") as queue:
+        assert await queue.read(1, timeout_ms=1_000) == []
+        teams.nodes[0].crash()
+        with mock.patch.object(Pool, "fits", return_value=False):
+            await teams.world.sleep_ms(100)
+            teams.nodes[0].start()
+            assert await queue.read(1, timeout_ms=10_000) == []
+        assert pools_of(teams).refusals["pools.queue_workers_bytes_max"]
+        async with teams.root.producer() as producer:
+            await producer.send("t", b"job")
+        assert len(await queue.read(1, timeout_ms=10_000)) == 1

@@ -29,6 +29,7 @@ from logcluster.model.errors import (
     CorruptionError,
     FencedError,
     InternalError,
+    LimitExceeded,
     LogClusterError,
     OverloadedError,
     QueueSessionNotFound,
@@ -356,7 +357,7 @@ class Worker:
         if not isinstance(error, QueueSessionNotFound):  # opening the session again is the whole remedy
             self._stalls.failed(f"broker {session.broker_id}", error)
         is_passing = error.retriable or not error.definite or isinstance(error, FencedError | BrokerNotAvailable)
-        if is_passing or isinstance(error, UnknownTopicOrPartition):
+        if is_passing or isinstance(error, UnknownTopicOrPartition | LimitExceeded):
             logger.debug("session with broker %d: %s", session.broker_id, error.message)
         else:
             self._drop_prefetched(session.broker_id)
