@@ -1,10 +1,9 @@
-"""Guesses that keep released programs and older brokers working. Do not extend them: each has an explicit form.
+"""Guesses that keep released programs working. Do not extend them: each has an explicit form.
 
 | Guess | Explicit form |
 |---|---|
 | A transaction will be prepared, judging by the caller's bytecode (ADR 26) | `transaction(prepare=True)` |
 | A plain handler needs the event loop, judging by its error and its bytecode | `async def` |
-| A broker up to 0.13 got no credentials, judging by its message | `error.facts["reason"]` |
 """
 
 from __future__ import annotations
@@ -18,10 +17,6 @@ from types import CodeType, FrameType
 from typing import Any, Final, TypeGuard
 
 from logcluster.client.error_text import safe_text
-from logcluster.model.error_reasons import (
-    NO_CREDENTIALS,
-)
-from logcluster.model.errors import LogClusterError
 
 logger = logging.getLogger("logcluster.client")
 
@@ -85,8 +80,3 @@ def call_again(handler: Callable[[Any], object], record: object, *, is_first: bo
             "the handler needs the event loop, so it was called again on the loop: define it with `async def`"
         )
     return handler(record)
-
-
-def lacks_credentials(error: LogClusterError) -> bool:
-    """Whether a broker refused the client because it sent no credentials."""
-    return error.facts.get("reason") == NO_CREDENTIALS or "sent no credentials" in error.message

@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logcluster.client.legacy import lacks_credentials
 from logcluster.client.profiles.settings import (
     REGISTRY_URL_DEFAULT,
     REGISTRY_URL_VARIABLE,
@@ -19,6 +18,7 @@ from logcluster.client.profiles.settings import (
     checked_registry_url,
 )
 from logcluster.client.profiles.store import is_present, profiles_path, read_profiles, with_absolute_paths
+from logcluster.model.error_reasons import lacks_credentials
 from logcluster.model.errors import (
     AuthenticationFailed,
     BrokerNotAvailable,
