@@ -264,6 +264,29 @@ async def test_retained_messages_have_a_share_until_they_are_deleted_or_expire(c
     assert not await device.publish("more", bytes(9_000), retain=True)
 
 
+@with_users({"retained": 20_000})
+async def test_small_retained_messages_and_wills_have_a_bounded_overdraft(cluster):
+    async def retain(topic, size, **options):
+        assert not await device.publish(topic, bytes(size), retain=True, **options)
+        await cluster.world.sleep_ms(4_000)
+
+    async def leave_will(topic, size):
+        dying = await cluster.connect("dying", will=Will(Publication(topic.encode(), bytes(size), 1, retain=True)))
+        await dying.close(publishes_will=True)
+        await cluster.world.sleep_ms(4_000)
+
+    device = await cluster.connect("device")
+    await retain("large", 9_900)
+    await retain("status", 1)
+    await exceeds("mqtt_retained", retain("t", 1, properties=Properties(correlation_data=bytes(2_000))))
+    await exceeds("mqtt_retained", leave_will("t", 2_000))
+    for store in (retain, leave_will):
+        for number in range(4):
+            await store(f"{store.__name__}/{number}", 1_000)
+        await exceeds("mqtt_retained", store("t", 1))
+    assert not await (await cluster.connect("other", user="bob")).publish("other", bytes(5_000), retain=True)
+
+
 @with_users()
 async def test_deleting_an_expired_retained_message_spares_its_successor(cluster):
     device = await cluster.connect("device")

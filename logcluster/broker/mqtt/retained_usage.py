@@ -9,9 +9,12 @@ from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.core.mqtt.budgets import check_room
 from logcluster.model.errors import LogClusterError
+from logcluster.model.limits import KIB
 from logcluster.runtime.scope import TaskScope
 
 INTERVAL_MS: Final = 1_000
+SMALL_BYTES: Final = 1 * KIB
+"""Messages up to this size usually replace a device's status, so they may overdraw the pool."""
 
 
 class RetainedUsage:
@@ -23,13 +26,20 @@ class RetainedUsage:
         self._account = self._pool.account()
         self._is_wanted = self._is_polling = False
 
-    def check(self, user: str, size_bytes: int) -> None:
+    def check(self, user: str, size_bytes: int, *, is_will: bool) -> None:
         """Raise `MqttError` unless the user may retain another message."""
         self._is_wanted = True
         if not self._is_polling and not self._scope.is_closed:
             self._is_polling = True
             self._scope.spawn(self._poll(), name="retained-usage")
-        check_room(self._pool, user, size_bytes)
+        if size_bytes > SMALL_BYTES or not self._may_overdraw(user, is_will=is_will):
+            check_room(self._pool, user, size_bytes)
+
+    def _may_overdraw(self, user: str, *, is_will: bool) -> bool:
+        """Wills get more, so that devices can still connect when messages have used up their overdraft."""
+        pool = self._pool
+        excess_bytes = max(pool.held_by(user) - pool.share_bytes, pool.used_bytes - pool.bytes_max)
+        return excess_bytes < pool.bytes_max // (2 if is_will else 4)
 
     async def _poll(self) -> None:
         # Sizes that could refuse a message must not become stale.

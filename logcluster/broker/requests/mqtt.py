@@ -109,9 +109,9 @@ class MqttRequests:
         return MqttSession(self, caller, attachment, is_present=is_present, expiry_s=request.expiry_s)
 
     def _will(self, caller: Caller, publication: Publication) -> LogMessage:
-        return self.log_message(self.authorize(caller, publication).target, publication, caller)
+        return self.log_message(self.authorize(caller, publication, is_will=True).target, publication, caller)
 
-    def authorize(self, caller: Caller, publication: Publication) -> Route:
+    def authorize(self, caller: Caller, publication: Publication, *, is_will: bool = False) -> Route:
         """Return the route of a message that the caller may publish.
 
         Raises:
@@ -125,7 +125,7 @@ class MqttRequests:
         if publication.properties is not None and len(publication.properties.user) > USER_PROPERTIES_MAX:
             raise MqttError(Reason.QUOTA_EXCEEDED, f"a message has at most {USER_PROPERTIES_MAX} user properties")
         if publication.retain and publication.payload:
-            self.retained.check(caller.principal, len(publication.payload))
+            self.retained.check(caller.principal, publication.size_bytes, is_will=is_will)
         return route
 
     def log_message(self, target: LogPartition, publication: Publication, caller: Caller) -> LogMessage:
@@ -205,7 +205,7 @@ class MqttSession:
             except LogClusterError as error:
                 raise mqtt_error(error) from error
         if requests.quotas.is_on:
-            self._count(publication)
+            self._published(publication.size_bytes)
         if publication.qos == 2:
             try:  # the session would keep the message, and the client would wait for as long as the topic is read-only
                 check_writable(requests.environment.metadata.image.topic_by_name(target.topic))
@@ -220,13 +220,6 @@ class MqttSession:
         if publisher.is_congested(self._attachment, target):
             self._congested = target
         return outcome
-
-    def _count(self, publication: Publication) -> None:
-        size_bytes = len(publication.topic) + len(publication.payload)
-        if (properties := publication.properties) is not None:
-            size_bytes += sum(len(name) + len(value) for name, value in properties.user)
-            size_bytes += sum(len(field) for field in properties[2:5] if isinstance(field, str | bytes))
-        self._published(size_bytes)
 
     def _published(self, size_bytes: int) -> None:
         if wait_ms := self._requests.quotas.produced(self._caller, size_bytes):

@@ -71,6 +71,14 @@ class Publication(NamedTuple):
     retain: bool = False
     properties: Properties | None = None
 
+    @property
+    def size_bytes(self) -> int:
+        size_bytes = len(self.topic) + len(self.payload)
+        if (properties := self.properties) is not None:
+            size_bytes += sum(len(name) + len(value) for name, value in properties.user)
+            size_bytes += sum(len(field) for field in properties[2:5] if isinstance(field, str | bytes))
+        return size_bytes
+
 
 class Message(NamedTuple):
     """A record, prepared for delivery. `body` is an entry without its flags."""
