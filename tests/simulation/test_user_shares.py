@@ -9,8 +9,10 @@ from support.sim.teams import ANN, BOB, with_teams
 
 from logcluster.broker.requests import pools as pools_module
 from logcluster.broker.requests.fetch import FetchPartition
+from logcluster.core.coordinators.groups.requests import CommitItem, CommitOffsets
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LimitExceeded, LogClusterError
+from logcluster.node.groups import Groups
 
 
 def pools_of(teams, broker_id=0):
@@ -134,3 +136,16 @@ async def test_a_running_worker_outlasts_a_full_pool(teams):
         async with teams.root.producer() as producer:
             await producer.send("t", b"job")
         assert len(await queue.read(1, timeout_ms=10_000)) == 1
+
+
+@with_teams(**{"groups.cache_keys_max": 60})
+async def test_idle_groups_leave_the_cache_by_their_size(teams):
+    await teams.root.admin.create_topic("t", partitions=1)
+    groups = teams.nodes[0].node.components.require(Groups)
+    await teams.on(0, groups.host.locate(["g"]))
+    items = (CommitItem(topic="t", topic_id=None, partition=0, offset=0, metadata="😀" + "m" * 4_000),)
+    for name in "abcdef":
+        await teams.world.sleep_ms(1_000)
+        request = CommitOffsets(group=name, member_id=None, member_epoch=-1, items=items)
+        await teams.on(0, groups.host.commit(request, timeout_ms=5_000))
+    assert [list(shard.held) for shard in groups.runtime.shards] == [["d", "e", "f"]]

@@ -27,7 +27,7 @@ def size_of(value: object) -> int:
     """Return the size of a record's value, or 0 for None."""
     match value:
         case OffsetValue():
-            size = len(value.metadata)
+            size = _size_of_text(value.metadata)
         case PendingOffsetValue():
             size = size_of(value.offset)
         case CurrentValue():
@@ -46,11 +46,16 @@ def size_of(value: object) -> int:
 
 
 def size_of_names(names: Iterable[str]) -> int:
-    return sum(ITEM_BYTES + len(name) for name in names)
+    return sum(ITEM_BYTES + _size_of_text(name) for name in names)
 
 
 def size_of_metadata(member: ClassicMemberValue | JoinGroup) -> int:
-    size = 2 * len(member.client_id)  # the member ID repeats it
+    size = 2 * _size_of_text(member.client_id)  # the member ID repeats it
     for name, metadata in member.protocols:
         size += ITEM_BYTES + len(name) + len(metadata)
     return max(METADATA_BYTES_MIN, size)
+
+
+def _size_of_text(text: str) -> int:
+    """One wide character makes Python store all of them with up to four bytes."""
+    return len(text) if text.isascii() else 4 * len(text)
