@@ -17,7 +17,7 @@ from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, Del
 from logcluster.core.catalog.records import StoredCatalog, TopicRemoval, is_pending, with_author
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.catalog.state import CatalogState
-from logcluster.core.controller.replica_shares import LIMIT, ReplicaShare
+from logcluster.core.controller.user_shares import LIMIT, UserShare
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.named_queues import check_leader_epoch
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
@@ -169,7 +169,7 @@ class CatalogLeader:
 
     def _check_replicas(self, name: str) -> None:
         """The controller takes a queue's topic for the cluster's own, so its limit for each user is applied here."""
-        image, share = self._metadata.image, ReplicaShare(name, self._replicas_per_user_max())
+        image, share = self._metadata.image, UserShare(name, self._replicas_per_user_max())
         catalog = image.topic_by_name(CATALOG_TOPIC)  # it is normally replicated like the queues
         factor = 1 if catalog is None else len(catalog.partitions[0].replicas)
         if (self._writer.state.topic_counts[name] + 1) * factor > share.remaining(image):

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from logcluster.core.controller.replica_shares import ReplicaShare
 from logcluster.core.controller.requests import CreateTopics, Result
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.topics import Topics
+from logcluster.core.controller.user_shares import UserShare
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataDraft, MetadataImage
 from logcluster.core.metadata.standby_topics import handovers_of, has_standby_source
 from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
@@ -35,7 +35,7 @@ class PreparedTopics:
     delta: MetadataDelta
     basis: MetadataImage
     if_standby_source: str
-    share: ReplicaShare
+    share: UserShare
 
     def is_current(self, state: ControllerState) -> bool:
         """Would the request be decided in the same way now?"""
@@ -43,7 +43,7 @@ class PreparedTopics:
         return (
             image.brokers is self.basis.brokers
             and state.partition_count + self.created.partition_count <= PARTITIONS_PER_CLUSTER_MAX
-            and self.share.used(self.created.image) <= self.share.remaining(image)
+            and self.share.admits(self.created.image, image)
             and image.feature_level == self.basis.feature_level
             and not self.created.image.topic_ids.keys() & image.topic_ids.keys()
             and handovers_of(image) == handovers_of(self.basis)

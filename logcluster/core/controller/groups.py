@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 from logcluster.core.controller.requests import AlterGroupConfig, Result
+from logcluster.core.controller.user_shares import SETTINGS_BYTES_MAX, settings_refusal
 from logcluster.core.metadata.config_keys import config_changes
-from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, GROUP_CONFIG_KEYS
+from logcluster.core.metadata.group_config import (
+    DEAD_LETTER_AUTHOR_KEY,
+    DEAD_LETTER_TOPIC_KEY,
+    GROUP_CONFIG_KEYS,
+    OWNER_KEY,
+    group_config_bytes,
+)
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.named_queues import check_changed_keys
 from logcluster.core.metadata.records import GroupConfigRecord
@@ -18,7 +25,7 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage) -> Resul
     """Set and unset overrides.
 
     Raises:
-        InvalidGroupId, InvalidConfig, InvalidRequest
+        InvalidGroupId, InvalidConfig, InvalidRequest, LimitExceeded
     """
     group = request.group
     check_group_id(group)
@@ -48,5 +55,23 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage) -> Resul
             f"the limit of {GROUPS_WITH_SETTINGS_MAX} groups with custom settings is reached",
             hint="unset the settings of groups that are no longer used",
         )
+    if (owner := _owner_after(request, changes, image)) != image.group_config(group).get(OWNER_KEY):
+        changes[OWNER_KEY] = owner
     records = tuple(GroupConfigRecord(group=group, key=key, value=value) for key, value in changes.items())
     return Result(records=() if request.validate_only else records, response=None)
+
+
+def _owner_after(request: AlterGroupConfig, changes: dict[str, str | None], image: MetadataImage) -> str | None:
+    """Return who is charged for the group's settings: the last ordinary user who enlarged them."""
+    before, user = image.group_config(request.group), request.share.owner
+    after = {key: value for key, value in {**before, **changes}.items() if value is not None}
+    owner = after.pop(OWNER_KEY, None)
+    old_size, size = group_config_bytes(before), group_config_bytes(after)
+    if size <= old_size:
+        return owner if after else None
+    if (
+        user
+        and image.group_bytes_by_owner.get(user, 0) + size - (old_size if owner == user else 0) > SETTINGS_BYTES_MAX
+    ):
+        raise settings_refusal("group", user)
+    return user or owner

@@ -11,8 +11,8 @@ from enum import Enum
 
 from logcluster.core.controller.balance_requests import BalanceRequest
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves, ReassignmentResult
-from logcluster.core.controller.replica_shares import UNLIMITED, ReplicaShare
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
+from logcluster.core.controller.user_shares import UNLIMITED, UserShare
 from logcluster.core.metadata.records import MetadataRecord, RemoteLogRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
@@ -242,7 +242,7 @@ class CreateTopics:
     validate_only: bool = False
     by_cluster: bool = False
     if_standby_source: str = ""
-    share: ReplicaShare = UNLIMITED
+    share: UserShare = UNLIMITED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -285,7 +285,7 @@ class CreatePartitions:
     validate_only: bool = False
     if_standby_source: str = ""
     """Unless it is empty, the `standby.source` that the topic must have."""
-    share: ReplicaShare = UNLIMITED
+    share: UserShare = UNLIMITED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -300,6 +300,7 @@ class AlterTopicConfig:
     """Set by the catalog's coordinator, which may change the fixed settings of a cloud queue."""
     if_standby_source: str | None = None
     """The `standby.source` that the topic must have, unless the request changes nothing."""
+    share: UserShare = UNLIMITED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -312,6 +313,7 @@ class AlterGroupConfig:
     validate_only: bool = False
     catalog_epoch: int | None = None
     """Set by the catalog's coordinator, which may change the fixed settings of a cloud queue."""
+    share: UserShare = UNLIMITED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

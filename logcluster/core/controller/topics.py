@@ -27,6 +27,7 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
+from logcluster.core.controller.user_shares import remaining_topic_config_bytes, settings_refusal, topic_config_bytes
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import TopicImage
@@ -105,6 +106,7 @@ class Topics:
         records: list[MetadataRecord] = []
         results: list[TopicResult] = []
         created, room = 0, request.share.remaining(self._state.image)
+        room_bytes = request.share.remaining_bytes(self._state.image)
         for topic in request.topics:
             try:
                 if counts[topic.name] > 1:
@@ -117,6 +119,8 @@ class Topics:
                 )
                 if (replica_count := len(assignments) * len(assignments[0])) > room:
                     raise request.share.refusal()
+                if (size := topic_config_bytes(topic.config)) > room_bytes:
+                    raise settings_refusal("topic", request.share.owner)
                 if records and len(records) + len(topic_records) > METADATA_BATCH_RECORDS_MAX:
                     raise InvalidPartitions(
                         "too many partitions for one request", hint="create fewer topics or partitions at a time"
@@ -128,6 +132,7 @@ class Topics:
             assert isinstance(first, TopicRecord)
             created += len(assignments)
             room -= replica_count
+            room_bytes -= size
             records += (replace(first, owner=request.share.owner), *topic_records[1:])
             results.append(
                 TopicResult(
@@ -393,7 +398,7 @@ class Topics:
         holds one at once where there is no leader.
 
         Raises:
-            UnknownTopicOrPartition, InvalidConfig, InvalidRequest
+            UnknownTopicOrPartition, InvalidConfig, InvalidRequest, LimitExceeded
         """
         topic = self._find(request.topic)
         changes = config_changes(
@@ -413,6 +418,9 @@ class Topics:
             ConfigRecord(topic=topic.name, key=key, value=value) for key, value in changes.items()
         ]
         after = {key: value for key, value in {**topic.config, **changes}.items() if value is not None}
+        growth = topic_config_bytes(after) - topic_config_bytes(topic.config)
+        if request.share.owner and growth > 0 and growth > remaining_topic_config_bytes(self._state.image, topic.owner):
+            raise settings_refusal("topic", topic.owner)
         check_queue_settings(after)
         if request.catalog_epoch is None:  # a queue's definition must not fail over an operator's local retention
             self._check_tiering(topic, TopicConfig.of_topic(topic.name, after))

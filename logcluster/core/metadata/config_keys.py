@@ -9,13 +9,15 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Final, Generic, TypeVar
+from functools import lru_cache
+from typing import Any, Final, Generic, TypeVar, cast
 
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 HOUR_MS: Final = 60 * 60 * 1000
 DAY_MS: Final = 24 * HOUR_MS
 INT64_MAX: Final = 2**63 - 1
+_CACHED_TEXT_MAX: Final = 16 * 1024 * 1024
 _DECIMAL: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 _WITH_UNIT: Final = re.compile(r"([0-9]{1,18}) ?([A-Za-z]+)")
 _MILLISECONDS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS, "w": 7 * DAY_MS}
@@ -25,6 +27,27 @@ ConfigValue = int | float | bool | str | tuple[object, ...]
 
 
 Value_co = TypeVar("Value_co", bound=ConfigValue, covariant=True)
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+
+def settings_cache(entries_max: int) -> Callable[[Function], Function]:
+    """As `lru_cache`, but also limit the text of the arguments. Refused and replaced settings count in no share."""
+
+    def decorate(function: Function) -> Function:
+        added = 0
+
+        @lru_cache(maxsize=entries_max)
+        def cached(*arguments: object) -> object:
+            nonlocal added
+            added += len(repr(arguments))
+            if added > _CACHED_TEXT_MAX:
+                cached.cache_clear()
+                added = 0
+            return function(*arguments)
+
+        return cast(Function, cached)
+
+    return decorate
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS, GROUP_CONFIG_LEVEL
+from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS, GROUP_CONFIG_LEVEL, OWNER_KEY
 from logcluster.core.metadata.records import (
     AclRecord,
     BalanceRecord,
@@ -100,7 +100,7 @@ PARKING_LEVEL: Final = 4
 TIERING_LEVEL: Final = 3
 """From here on every node knows which records are in the object store; older leaders could not serve them."""
 TOPIC_OWNERS_LEVEL: Final = 4
-"""From here on a topic may name the user who created it; older nodes would drop that from snapshots."""
+"""From here on topics and group settings may have an owner, which older nodes would not maintain."""
 IMPAIRMENTS_LEVEL: Final = 4
 """From here on a broker may be impaired; older leaders would take it back into their in-sync replicas."""
 UNCLEAN_EPOCH_LEVEL: Final = 4
@@ -109,7 +109,9 @@ UNCLEAN_EPOCH_LEVEL: Final = 4
 
 def level_needed(record: MetadataRecord) -> int:
     """The lowest level at which a record may be written."""
-    if isinstance(record, TopicRecord) and record.owner:
+    if (isinstance(record, TopicRecord) and record.owner) or (
+        isinstance(record, GroupConfigRecord) and record.key == OWNER_KEY
+    ):
         return TOPIC_OWNERS_LEVEL
     is_gateway = isinstance(record, RegisterBrokerRecord) and record.is_gateway
     return GATEWAYS_LEVEL if is_gateway else _level_of_kind(record)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from functools import lru_cache
 from typing import Any, Final, Literal
 
 from logcluster.core.metadata.config_keys import (
@@ -22,6 +21,7 @@ from logcluster.core.metadata.config_keys import (
     integer,
     parse_value,
     ratio,
+    settings_cache,
 )
 from logcluster.model.errors import InvalidTopic
 from logcluster.model.hashing import murmur2
@@ -35,7 +35,13 @@ GROUP_CONFIG_LEVEL: Final = 2
 """The cluster's feature level from which on groups have settings."""
 DEAD_LETTER_TOPIC_KEY: Final = "queue.dead.letter.topic"
 DEAD_LETTER_AUTHOR_KEY: Final = "queue.dead.letter.author"
-"""Who set the dead-letter topic. It is stored with the settings, but clients can neither see nor change it."""
+"""Who set the dead-letter topic."""
+OWNER_KEY: Final = "settings.owner"
+"""The user whose share the settings take. It grants no rights."""
+HIDDEN_KEYS: Final = (DEAD_LETTER_AUTHOR_KEY, OWNER_KEY)
+"""These are stored with the settings, but clients can neither see nor change them."""
+_GROUP_BYTES: Final = 384
+_SETTING_BYTES_MIN: Final = 128
 
 _delay: Final = integer(0, DELAY_MS_MAX)
 
@@ -243,7 +249,7 @@ def queue_policy(config: Mapping[str, str]) -> QueuePolicy:
     return _parsed(tuple(sorted(config.items())))
 
 
-@lru_cache(maxsize=1024)
+@settings_cache(1024)
 def _parsed(config: tuple[tuple[str, str], ...]) -> QueuePolicy:
     values: dict[str, Any] = {
         GROUP_CONFIG_KEYS[name].field: parse_value(GROUP_CONFIG_KEYS, "group", name, text)
@@ -252,6 +258,12 @@ def _parsed(config: tuple[tuple[str, str], ...]) -> QueuePolicy:
     }
     values["errors"] = dict(values.get("errors", ()))
     return QueuePolicy(**values)
+
+
+def group_config_bytes(config: Mapping[str, str]) -> int:
+    """Estimate the memory of a group's overrides. Short values count the same, so one can always replace another."""
+    size = sum(max(len(value), _SETTING_BYTES_MIN) for key, value in config.items() if key != OWNER_KEY)
+    return size and size + _GROUP_BYTES
 
 
 def keys_of(group: str) -> dict[str, ConfigKey]:

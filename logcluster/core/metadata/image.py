@@ -19,6 +19,7 @@ from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
 from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
+from logcluster.core.metadata.group_config import OWNER_KEY, group_config_bytes
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     BalanceRecord,
@@ -97,6 +98,7 @@ class MetadataImage:
     slept through a deletion may delete its data when it finds its topic id here, never because the id is absent.
     `feature_level` says which kinds of records and settings may be written (see `feature_levels`).
     `group_configs` has the groups with settings that differ from the defaults, and only those settings.
+    `group_bytes_by_owner` is derived from it: the total of `group_config_bytes` for each owner.
     `node_settings` has the dynamic values of node settings by node ID, and the cluster-wide ones under None.
     """
 
@@ -110,6 +112,7 @@ class MetadataImage:
     deleted_topic_ids: Mapping[TopicId, None]
     feature_level: int = 1
     group_configs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    group_bytes_by_owner: Mapping[str, int] = field(default_factory=dict)
     rights: RightsImage = field(default_factory=RightsImage)
     balance: BalanceIntents = field(default_factory=BalanceIntents)
     node_settings: Mapping[int | None, Mapping[str, str]] = field(default_factory=dict)
@@ -363,6 +366,7 @@ class MetadataDraft:
         self._topic_ids: dict[str, TopicId] | None = None
         self._deleted: dict[TopicId, None] | None = None
         self._group_configs: dict[str, Mapping[str, str]] | None = None
+        self._group_bytes: dict[str, int] = {}
         self._node_settings = base.node_settings
         self._balance = base.balance
         self._rights: RightsDraft | None = None
@@ -415,6 +419,7 @@ class MetadataDraft:
             deleted_topic_ids=base.deleted_topic_ids if self._deleted is None else self._deleted,
             feature_level=self._feature_level,
             group_configs=base.group_configs if self._group_configs is None else self._group_configs,
+            group_bytes_by_owner=base.group_bytes_by_owner if self._group_configs is None else self._group_bytes,
             rights=base.rights if self._rights is None else self._rights.build(),
             node_settings=self._node_settings,
             balance=self._balance,
@@ -578,15 +583,23 @@ class MetadataDraft:
     def _change_group_config(self, record: GroupConfigRecord) -> None:
         if self._group_configs is None:
             self._group_configs = dict(self._base.group_configs)
+            self._group_bytes = dict(self._base.group_bytes_by_owner)
         config = {**self._group_configs.pop(record.group, _NO_CONFIG)}
+        self._count_group(config, -1)
         if record.value is None:
             config.pop(record.key, None)
         else:
             config[record.key] = record.value
+        self._count_group(config, 1)
         if config:
             self._group_configs[record.group] = config
         if self._notes_changes:
             self._changes.group_configs[record.group] = None
+
+    def _count_group(self, config: Mapping[str, str], sign: int) -> None:
+        owner = config.get(OWNER_KEY)
+        if owner and (total := self._group_bytes.pop(owner, 0) + sign * group_config_bytes(config)):
+            self._group_bytes[owner] = total
 
     def _put_settings(self, node_id: int | None, values: Mapping[str, str | None]) -> None:
         kept = {key: value for key, value in values.items() if value is not None}

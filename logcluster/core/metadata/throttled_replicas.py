@@ -11,6 +11,7 @@ from logcluster.core.metadata.config_keys import Parser
 LEADER_REPLICAS_KEY: Final = "leader.replication.throttled.replicas"
 FOLLOWER_REPLICAS_KEY: Final = "follower.replication.throttled.replicas"
 _PAIR: Final = re.compile(r"([0-9]{1,10}):([0-9]{1,10})")
+_INVALID_PART: Final = re.compile(rf",(?!\s*(?:{_PAIR.pattern}\s*)?(?:,|\Z))")
 
 
 @lru_cache(maxsize=8)
@@ -18,17 +19,13 @@ def _pairs(text: str) -> frozenset[tuple[int, int]] | None:
     """None stands for all replicas."""
     if text.strip() == "*":
         return None
-    pairs = set()
-    for part in filter(None, map(str.strip, text.split(","))):
-        found = _PAIR.fullmatch(part)
-        if found is None:
-            raise ValueError("must be *, or a list such as 0:1,0:2 of partition numbers and broker IDs")
-        pairs.add((int(found[1]), int(found[2])))
-    return frozenset(pairs)
+    return frozenset((int(found[1]), int(found[2])) for found in _PAIR.finditer(text))
 
 
 def _checked(text: str) -> str:
-    _pairs(text)
+    # Not with `_pairs`, whose result takes twenty times the memory of the text.
+    if text.strip() != "*" and _INVALID_PART.search("," + text):
+        raise ValueError("must be *, or a list such as 0:1,0:2 of partition numbers and broker IDs")
     return text
 
 

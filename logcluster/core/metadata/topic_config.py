@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Final, Literal, NamedTuple
 
 from logcluster.core.metadata.config_keys import (
@@ -25,6 +24,7 @@ from logcluster.core.metadata.config_keys import (
     integer,
     parse_value,
     ratio,
+    settings_cache,
 )
 from logcluster.core.metadata.handovers import decode_handovers
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, replica_list
@@ -436,7 +436,7 @@ class TopicConfig:
         return cls.from_overrides({**overrides, **safe})
 
 
-@lru_cache(maxsize=1024)
+@settings_cache(1024)
 def _parsed(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
     values: dict[str, ConfigValue | None] = {
         name.replace(".", "_"): key.parse(key.default) for name, key in CONFIG_KEYS.items()

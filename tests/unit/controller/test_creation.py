@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.core.controller.replica_shares import ReplicaShare
 from logcluster.core.controller.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from logcluster.core.controller.state import PARTITIONS_PER_STEP
+from logcluster.core.controller.user_shares import UserShare
 from logcluster.core.metadata.records import PartitionRecord
 from logcluster.model.errors import LimitExceeded, TopicAlreadyExists
 from logcluster.model.invariants import InvariantViolation
@@ -92,8 +92,9 @@ def test_topics_with_many_partitions_are_deleted_one_after_another():
     assert bench.controller.state.hosted_count(0) == 0
 
 
-def test_topics_that_are_created_together_or_meanwhile_count_toward_the_share():
-    bench, share, size = Bench(3), ReplicaShare("ann", 10), {"partitions": 6}
+@pytest.mark.parametrize("size", [{"partitions": 6}, {"config": {"retention.ms": "10000".ljust(3_000_000)}}])
+def test_topics_that_are_created_together_or_meanwhile_count_toward_the_share(size):
+    bench, share = Bench(3), UserShare("ann", 10)
     prepared = run_all(bench.controller.preparing(request(("a", size), share=share)))
     first, second = bench.do(request(("b", size), ("c", size), share=share))
     assert first.error is None and isinstance(second.error, LimitExceeded)

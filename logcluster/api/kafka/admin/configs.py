@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from enum import IntEnum
-from functools import lru_cache
 from typing import Any, Final
 
 from logcluster.api.kafka.admin.broker_settings import broker_changes, cluster_defaults, setting_name
@@ -24,6 +23,7 @@ from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.core.controller.requests import AlterGroupConfig, AlterSettings, AlterTopicConfig
+from logcluster.core.metadata.config_keys import settings_cache
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.names import check_topic_name
@@ -233,7 +233,7 @@ class ConfigRequests:
                 raise InvalidRequest(f"unsupported config resource type {kind}")
 
 
-@lru_cache(maxsize=4096)  # most settings of most topics are the same
+@settings_cache(4096)  # most settings of most topics are the same
 def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool) -> Any:
     described = DESCRIBE_CONFIGS.response.DescribeConfigsResult.DescribeConfigsResourceResult
     synonyms: list[Any] = []

@@ -22,7 +22,7 @@ from logcluster.core.coordinators.schedules.records import (
     partition_of_timeline,
 )
 from logcluster.core.coordinators.transactions.records import OpenRecord, PreparedRecord
-from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY
+from logcluster.core.metadata.group_config import HIDDEN_KEYS
 from logcluster.core.metadata.records import (
     AclRecord,
     GroupConfigRecord,
@@ -68,7 +68,7 @@ def is_exported(record: MetadataRecord) -> bool:
     if isinstance(record, NodeSettingRecord):
         return record.node_id is None
     if isinstance(record, GroupConfigRecord):
-        return record.key != DEAD_LETTER_AUTHOR_KEY
+        return record.key not in HIDDEN_KEYS
     return isinstance(record, RightsRecord)
 
 

@@ -30,7 +30,6 @@ from logcluster.broker.requests.admin.retries import Evidence, change_with_retri
 from logcluster.broker.requests.audit import DONE, REFUSED, audited, log_change, log_failed_change
 from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.quotas import Quotas
-from logcluster.core.controller.replica_shares import UNLIMITED, ReplicaShare
 from logcluster.core.controller.requests import (
     AlterGroupConfig,
     AlterSettings,
@@ -40,9 +39,10 @@ from logcluster.core.controller.requests import (
     DeleteTopics,
 )
 from logcluster.core.controller.rights_requests import ImportRights
+from logcluster.core.controller.user_shares import UNLIMITED, UserShare
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.feature_levels import TOPIC_OWNERS_LEVEL
-from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, keys_of
+from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, HIDDEN_KEYS, keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
 from logcluster.model.caller import NODE_USER, Caller
@@ -56,7 +56,6 @@ from logcluster.model.errors import (
 )
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
-from logcluster.model.principals import UserIndex
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 FORWARD_TIMEOUT_MS: Final = 20_000
@@ -112,6 +111,8 @@ class AdminRequests:
         self._replicas = replicas
         self._quorum = quorum
         self._access = access
+        self._controller_access = Access(rights=lambda: None if driver is None else driver.committed.rights)
+        """Uses the controller's metadata, which can be ahead of the broker's."""
         self._quotas = quotas
         self._time_ms = time_ms
         self._settings = settings
@@ -186,10 +187,10 @@ class AdminRequests:
         return result
 
     def _with_author(self, caller: Caller, request: AlterGroupConfig) -> AlterGroupConfig:
-        values = {key: value for key, value in request.set_values.items() if key != DEAD_LETTER_AUTHOR_KEY}
+        values = {key: value for key, value in request.set_values.items() if key not in HIDDEN_KEYS}
         if values.get(DEAD_LETTER_TOPIC_KEY) and (author := self._access.author_of_definition(caller)):
             values[DEAD_LETTER_AUTHOR_KEY] = author
-        unset_keys = tuple(key for key in request.unset_keys if key != DEAD_LETTER_AUTHOR_KEY)
+        unset_keys = tuple(key for key in request.unset_keys if key not in HIDDEN_KEYS)
         return replace(request, set_values=values, unset_keys=unset_keys)
 
     async def _wait_for(self, condition: Callable[[MetadataImage], bool]) -> MetadataImage:
@@ -281,7 +282,7 @@ class AdminRequests:
             try:
                 config = None if self._settings is None else self._settings.static
                 controller = ActiveController(driver, self._quorum, self._time_ms, config, self.balancer, self.seals)
-                if isinstance(request, CreateTopics | CreatePartitions):
+                if isinstance(request, CreateTopics | CreatePartitions | AlterTopicConfig | AlterGroupConfig):
                     request = replace(request, share=self._share_of(caller, driver))
                 return await self._execute(controller, caller, request)
             except NotController as error:
@@ -300,15 +301,16 @@ class AdminRequests:
 
         return await self._client.call(there, timeout_ms=FORWARD_TIMEOUT_MS, retry_unknown=False)
 
-    def _share_of(self, caller: Caller, driver: ControllerDriver) -> ReplicaShare:
+    def _share_of(self, caller: Caller, driver: ControllerDriver) -> UserShare:
         if self._settings is None:
             return UNLIMITED
         image = driver.committed
-        user = UserIndex().find(image.rights.users, caller.principal)
-        is_exempt = caller.is_node or caller.principal == NODE_USER or (user is not None and user.is_super)
-        if is_exempt or image.rights.is_open or image.feature_level < TOPIC_OWNERS_LEVEL:
+        is_node = caller.is_node or caller.principal == NODE_USER
+        if is_node or image.rights.is_open or image.feature_level < TOPIC_OWNERS_LEVEL:
             return UNLIMITED
-        return ReplicaShare(caller.principal, self._settings.current.broker.replicas_per_user_max)
+        if self._controller_access.may(caller, Operation.ALTER_CLUSTER):  # includes super users and restores
+            return UNLIMITED
+        return UserShare(caller.principal, self._settings.current.broker.replicas_per_user_max)
 
     def _report_limit(self, caller: Caller, error: BaseException | None) -> None:
         if isinstance(error, LimitExceeded):
