@@ -310,8 +310,8 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     leader_rebalance_interval_ms: ClusterWide[Milliseconds] = 10_000
     """How often the controller returns leadership to preferred replicas that are in sync."""
     replicas_per_user_max: ClusterWide[Annotated[int, Meta(ge=1)]] = 3_000
-    """Maximum number of replicas per broker, on average, of the topics that one user has created. Super users have no
-    limit. Requires feature level 4."""
+    """Maximum number of replicas per broker, on average, of the topics that one user has created. Users with `alter`
+    on the cluster have no limit. Requires feature level 4."""
     follower_reads: Dynamic[bool] = True
     """Whether consumers that have a rack read from an in-sync follower with the same `node.rack`. If false, this broker
     neither sends consumers to a follower nor serves them as one."""
