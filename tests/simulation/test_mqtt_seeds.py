@@ -7,6 +7,7 @@ import random
 import pytest
 from sizes import sized
 
+from logcluster.core.mqtt import dispatch
 from logcluster.sim.ablations.profiles import draw_profile_plan
 from logcluster.sim.run import RunOptions, RunResult, run_seed
 
@@ -32,6 +33,14 @@ def test_mqtt_seeds_pass(seed: int) -> None:
 def test_mqtt_seeds_pass_with_long_pauses(seed: int) -> None:
     plan = draw_profile_plan("mqtt-pauses", random.Random(f"{seed}/plan"), brokers=3, duration_ms=8_000)
     assert passes(RunOptions(seed=seed, mqtt=True, plan=plan)).statistics["mqtt.pubcomp.ok"] > 5
+
+
+@pytest.mark.parametrize("seed", sized(small=[], medium=[1], long=range(2, 8)))
+def test_mqtt_seeds_pass_when_every_payload_is_shared(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("SHARED_BYTES_MIN", "SHARED_TARGETS_MIN"):
+        monkeypatch.setattr(dispatch, name, 1)
+    plan = draw_profile_plan("mqtt", random.Random(f"{seed}/plan"), brokers=3, duration_ms=DURATION_MS)
+    passes(RunOptions(seed=seed, mqtt=True, plan=plan))
 
 
 @pytest.mark.long

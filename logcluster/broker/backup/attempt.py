@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.shard_leader import ShardLeader
 from logcluster.broker.coordinators.store import StateStore
+from logcluster.broker.mqtt.writer import export_sessions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.metadata.image import MetadataImage
@@ -21,7 +22,7 @@ from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
 from logcluster.model.ids import TopicIdPartition
-from logcluster.model.internal_topics import is_internal
+from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC, is_internal
 from logcluster.model.limits import MIB
 from logcluster.runtime.clock import Clock
 from logcluster.storage.shard_store import ShardStore
@@ -183,7 +184,8 @@ class Attempt:
             raise NotReady("this broker has not frozen the requested partition")
         while frozen.is_frozen and not frozen.is_at_cut:
             await self._clock.sleep_ms(_STORE_POLL_MS)
-        page = await self._store.read(lambda shards: _read_page(shards, shard, start_key, tuple(kinds)))
+        scan = export_sessions if frozen.shard.partition.topic == MQTT_SESSIONS_TOPIC else ShardStore.scan
+        page = await self._store.read(lambda shards: _read_page(scan(shards, shard, start_key), tuple(kinds)))
         self._check_alive()
         if not frozen.is_at_cut:
             raise NotReady(f"the leader of {frozen.shard.partition.topic_partition} changed during the export")
@@ -223,11 +225,11 @@ def _has_uncommitted(shard: Shard) -> bool:
     return shard.state == "active" and shard.partition.high_watermark < shard.partition.log.log_end_offset
 
 
-def _read_page(store: ShardStore, shard: TopicIdPartition, start_key: bytes, kinds: tuple[bytes, ...]) -> StatePage:
+def _read_page(pairs: Iterable[tuple[bytes, bytes]], kinds: tuple[bytes, ...]) -> StatePage:
     """Blocks."""
     records: list[tuple[bytes, bytes]] = []
     size_bytes = 0
-    for count, (key, value) in enumerate(store.scan(shard, start_key)):
+    for count, (key, value) in enumerate(pairs):
         if count == PAGE_KEYS_MAX or size_bytes >= PAGE_SIZE_BYTES:
             return StatePage(records, key)
         if key.partition(b"\x00")[2].startswith(kinds):

@@ -23,6 +23,7 @@ from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.mqtt.cursors import Block, PartitionKey
 from logcluster.core.mqtt.dispatch import Dispatcher
 from logcluster.core.mqtt.messages import is_expired, make_entry, read_record
+from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import RetainedRecord
 from logcluster.core.mqtt.requests import Subscription
@@ -35,6 +36,7 @@ from logcluster.model.limits import MIB
 
 HISTORY_MS: Final = 2_000
 """Covers the time between a listener and a shard learning of a new rule in `mqtt.topics`."""
+CATCH_UP_EXTENSIONS: Final = 9
 FILTERS_PER_ROUND: Final = 1_000
 REQUESTS_PER_TURN: Final = 100
 SENT_BYTES_PER_ROUND: Final = 4 * MIB
@@ -48,11 +50,13 @@ RESUME_FILL: Final = 3 / 4
 class Dispatching:
     """Run `dispatch` and `subscribe` in tasks."""
 
-    def __init__(self, access: LogAccess, retained: RetainedClient, writer: ShardWriter, sessions: Sessions) -> None:
+    def __init__(
+        self, access: LogAccess, retained: RetainedClient, writer: ShardWriter, sessions: Sessions, payloads: Payloads
+    ) -> None:
         self.following = Following(access, writer, history_ms=HISTORY_MS)
         self._access, self._retained, self._writer, self._sessions = access, retained, writer, sessions
         self._clock = access.environment.clock
-        self._dispatcher = Dispatcher(sessions, self.following.cursors)
+        self._dispatcher = Dispatcher(sessions, self.following.cursors, payloads)
         self._between_blocks = asyncio.Lock()
         self._starts = Starts()
         self._paused: dict[Start, tuple[int, int]] = {}
@@ -142,7 +146,7 @@ class Dispatching:
             following.cursors.start_at(topics, ends)
             following.start()
         found = await self._retained.find_some(users, ends)
-        if not await following.reach(_behind(found, ends), REQUEST_TIMEOUT_MS):
+        if not await following.reach(_behind(found, ends), REQUEST_TIMEOUT_MS, extensions=CATCH_UP_EXTENSIONS):
             raise RequestTimedOut("the delivery of messages is behind the log")
         async with self._between_blocks:
             following.save()

@@ -101,9 +101,24 @@ class Following:
         self.has_blocks.clear()
         return None
 
-    async def reach(self, ends: Mapping[PartitionKey, int], timeout_ms: int) -> bool:
-        """Wait until the cursors have reached these offsets, and return False if they do not in time."""
-        return await self.progress.until(lambda: self.cursors.has_reached(ends), timeout_ms)
+    async def reach(self, ends: Mapping[PartitionKey, int], timeout_ms: int, *, extensions: int = 0) -> bool:
+        """Wait until the cursors have reached these offsets, and return False if they do not in time.
+
+        Args:
+            extensions: how often the timeout starts again if the cursors have come closer.
+        """
+        cursors, before = self.cursors, None
+        for _ in range(1 + extensions):
+            position = (
+                [min(cursors.offsets.get(key, end), end) for key, end in ends.items()],
+                {**cursors.served_through},
+            )
+            if position == before:
+                break
+            if await self.progress.until(lambda: cursors.has_reached(ends), timeout_ms):
+                return True
+            before = position
+        return False
 
     def save(self) -> None:
         self._keeps_maps = self.is_on

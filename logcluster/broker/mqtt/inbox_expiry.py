@@ -10,7 +10,6 @@ from logcluster.core.mqtt import records
 from logcluster.core.mqtt.inbox import Inbox
 from logcluster.core.mqtt.sessions import Sessions
 from logcluster.runtime.clock import Clock
-from logcluster.wire.mqtt_records import decode_record
 
 INTERVAL_MS: Final = 1_000
 PAGE_PAUSE_MS: Final = 5
@@ -48,9 +47,10 @@ class InboxExpiry:
             return
         start, end = (records.numbered_key(records.CHUNK, inbox.session_id + step) for step in (0, 1))
         page_count = 0
-        while (pairs := await self._writer.page(start, end)) and inbox.may_purge:
-            inbox.purge([decode_record(*pair) for pair in pairs], expiry_ms(self._clock))
-            start, page_count = pairs[-1][0] + b"\0", page_count + 1
+        while (chunks := await self._writer.chunks(start, end)) and inbox.may_purge:
+            inbox.purge(chunks, expiry_ms(self._clock))
+            start = records.chunk_key(inbox.session_id, chunks[-1].first + len(chunks[-1].entries))
+            page_count += 1
             await self._clock.sleep_ms(PAGE_PAUSE_MS)
             await self._writer.room()
-        inbox.end_purge(self._clock.now_ms() + REST_MS_PER_PAGE * page_count, is_complete=not pairs)
+        inbox.end_purge(self._clock.now_ms() + REST_MS_PER_PAGE * page_count, is_complete=not chunks)

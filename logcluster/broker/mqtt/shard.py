@@ -13,14 +13,17 @@ from logcluster.broker.mqtt.evictions import Evictions
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.broker.mqtt.inbox_expiry import InboxExpiry
+from logcluster.broker.mqtt.payload_sweeper import PayloadSweeper
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.catalog.absences import Absences
+from logcluster.core.metadata.feature_levels import MQTT_PAYLOADS_LEVEL
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.budgets import Budgets
 from logcluster.core.mqtt.forwarding import Forwarding, Line
 from logcluster.core.mqtt.inbox import Inbox, InboxHost
+from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.session import Session
 from logcluster.core.mqtt.sessions import Limits, Sessions
 from logcluster.model.errors import LogClusterError
@@ -31,7 +34,6 @@ from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.log_rate_limit import LogRateLimit
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb, mqtt_pb2_grpc
-from logcluster.wire.mqtt_records import decode_record
 from logcluster.wire.status import is_connection_refused
 
 log = get_logger("mqtt")
@@ -79,7 +81,14 @@ class SessionShard:
             access.topics.reroute,
             may_publish_will=access.environment.may_publish_will,
         )
-        self.dispatching = Dispatching(access, retained, writer, self.sessions)
+        self._sweeper = PayloadSweeper(writer, self._clock, self.spawn)
+        payloads = Payloads(
+            writer.journal,
+            lambda: access.environment.metadata.image.feature_level >= MQTT_PAYLOADS_LEVEL,
+            writer.shard.partition.log.log_end_offset,  # each payload takes up an offset
+            self._sweeper.on_saved,
+        )
+        self.dispatching = Dispatching(access, retained, writer, self.sessions, payloads)
         self.following = self.dispatching.following
         self.evictions = Evictions(access, self.sessions, scope)
         self._forwarder = LineForwarder(access, writer, self.sessions)
@@ -94,6 +103,8 @@ class SessionShard:
         async for key, record in self.writer.load():
             if key in (records.CURSORS, records.MAPS):
                 self.following.restore(record)
+            elif key == records.HAS_PAYLOADS:
+                self._sweeper.start()
             else:
                 self.sessions.restore(key, record)
         if not self.sessions.index.is_empty:
@@ -170,7 +181,7 @@ class SessionShard:
             records.numbered_key(records.CHUNK, inbox.session_id + 1),
         )
         async with self._store_reads:
-            chunks = [decode_record(key, value) for key, value in await self.writer.page(start, end)]
+            chunks = await self.writer.chunks(start, end)
         if inbox.readers and (not chunks or chunks[0].first > sequence) and inbox.is_waiting_for(sequence):
             raise InvariantViolation("a chunk that is not in memory must be in the store", sequence=sequence)
         before = inbox.next

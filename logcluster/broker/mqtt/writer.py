@@ -13,11 +13,12 @@ from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.journal import Effect, Journal
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import KIB, MIB
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.storage.shard_store import ShardStore
-from logcluster.wire.mqtt_records import decode_record, encode_record
+from logcluster.wire.mqtt_records import Get, decode_record, encode_record, whole_chunk
 
 log = get_logger("mqtt")
 
@@ -32,6 +33,21 @@ BACKUP_FACTOR: Final = 8
 ROOM_POLL_MS: Final = 20
 PAGE_BYTES: Final = 256 * KIB
 PAGE_KEYS: Final = 500
+
+
+def _get(shards: ShardStore, shard: TopicIdPartition, key: bytes) -> bytes | None:
+    return shards.values(shard, [records.PREFIX + key]).get(records.PREFIX + key)
+
+
+def export_sessions(shards: ShardStore, shard: TopicIdPartition, start: bytes) -> Pairs:
+    """Like `ShardStore.scan`, but with whole chunks instead of shared payloads, so any version can restore them."""
+    for stored_key, value in shards.scan(shard, start):
+        if (key := stored_key.removeprefix(records.PREFIX)) >= records.HOLDERS:
+            return
+        if key[:1] != records.CHUNK:
+            yield stored_key, value
+        elif (chunk := whole_chunk(key, value, partial(_get, shards, shard))) is not None:
+            yield stored_key, encode_record(chunk)
 
 
 class ShardWriter:
@@ -118,6 +134,28 @@ class ShardWriter:
             return pairs
 
         return await self.read(read)
+
+    async def look_up(self, work: Callable[[Get], Found]) -> Found:
+        """Like `read`, with a function that reads one key."""
+        shard = self.shard.partition.topic_id_partition
+        return await self._store.read(lambda shards: work(partial(_get, shards, shard)))
+
+    async def chunks(self, start: bytes, end: bytes) -> list[records.ChunkRecord]:
+        """Read the first chunks of a range, with their shared payloads."""
+
+        def read(shards: ShardStore) -> list[records.ChunkRecord]:
+            get = partial(_get, shards, self.shard.partition.topic_id_partition)
+            chunks: list[records.ChunkRecord] = []
+            size_bytes = 0
+            for key, value in self._scan(shards, start):
+                if key >= end or size_bytes >= PAGE_BYTES or len(chunks) >= PAGE_KEYS:
+                    break
+                if (chunk := whole_chunk(key, value, get)) is not None:
+                    chunks.append(chunk)
+                    size_bytes += max(len(value), sum(map(len, chunk.entries)))
+            return chunks
+
+        return await self._store.read(read)
 
     async def load(self) -> AsyncIterator[tuple[bytes, Any]]:
         """Yield the records that a leader keeps in memory. The store has all of them when the shard becomes active."""

@@ -89,6 +89,8 @@ MQTT_MAPS_LEVEL: Final = 4
 """From here on an MQTT shard stores the topic maps by which it reads; older brokers cannot read that."""
 MQTT_OWNERS_LEVEL: Final = 4
 """From here on retained messages are stored with their users; older brokers cannot read that."""
+MQTT_PAYLOADS_LEVEL: Final = 4
+"""From here on MQTT inboxes may share a stored payload; older brokers cannot read the references."""
 MQTT_ROLLBACK_LEVEL: Final = 4
 """From here on an MQTT shard stores a checksum with each packet ID; older brokers cannot read that."""
 MQTT_RETENTION_LEVEL: Final = 4

@@ -12,7 +12,8 @@ from typing import Final
 
 from logcluster.core.mqtt.cursors import Block, Cursors
 from logcluster.core.mqtt.inbox import DIRECT, Inbox
-from logcluster.core.mqtt.messages import Message, make_entry
+from logcluster.core.mqtt.messages import Message, entry_qos, make_entry, open_entry
+from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.readers import DIRECT_REPORT_BYTES, WINDOW_BYTES, Delivery, Reader, may_read_ahead
 from logcluster.core.mqtt.session import Session, Target, merge
 from logcluster.core.mqtt.sessions import Sessions
@@ -29,12 +30,19 @@ RECORD_BYTES: Final = 16
 LOOKUP_BYTES: Final = 128
 INBOX_BYTES: Final = 384
 UNFINISHED_BYTES: Final = 18
+SHARED_BYTES_MIN: Final = 8 * KIB
+SHARED_TARGETS_MIN: Final = 8
+"""From both of these on, inboxes share the stored payload of a message."""
+VARIANTS_PER_STEP: Final = 4
+"""Subscriptions with other options need another entry in memory."""
+LAGGING_FILL: Final = 1 / 4
 
 
 class Dispatcher:
     """Dispatches the records of one shard."""
 
-    def __init__(self, sessions: Sessions, cursors: Cursors) -> None:
+    def __init__(self, sessions: Sessions, cursors: Cursors, payloads: Payloads) -> None:
+        self._payloads = payloads
         self._sessions = sessions
         self._cursors = cursors
         self._journal = sessions.host.journal
@@ -83,6 +91,9 @@ class Dispatcher:
 
     def _copy(self, message: Message, targets: tuple[Target, ...]) -> int:
         """Return the ID of the last session that was served if the step is full before the end, or else 0."""
+        is_large = len(targets) >= SHARED_TARGETS_MIN and len(message.body) >= SHARED_BYTES_MIN
+        if is_large and message.qos and self._payloads.is_allowed():
+            return self._share(message, targets)
         plain: list[bytes | None] = [None, None, None]
         last_id = 0
         for target in targets:
@@ -105,6 +116,47 @@ class Dispatcher:
             else:
                 self._send_once(session, entry)
         return 0
+
+    def _share(self, message: Message, targets: tuple[Target, ...]) -> int:
+        """Like `_copy`, but the payload is stored once, and counts towards the step only at the end."""
+        payload, number = open_entry(b"\0" + message.body).payload, None
+        variants: dict[object, bytes] = {}
+        last_id = 0
+        for target in targets:
+            if last_id and self._cost >= STEP_BYTES:
+                break
+            session, qos, keeps_retain, identifiers, for_own_messages = target
+            last_id = session.id
+            if for_own_messages is not None and message.client_id == session.record.client_id.encode():
+                if not for_own_messages:
+                    continue
+                _, qos, keeps_retain, identifiers, _ = merge(session, for_own_messages)
+            qos, retain = min(qos, message.qos), keeps_retain and message.retain
+            if (entry := variants.get(options := (qos, retain, identifiers))) is None:
+                entry = variants[options] = make_entry(message.body, qos, retain=retain, subscription_ids=identifiers)
+                self._cost += min(len(entry), STEP_BYTES // VARIANTS_PER_STEP)
+            if not self._add_shared(session, entry, len(payload)) or id(entry) in self._payloads.entries:
+                continue
+            if number is None:
+                number = self._payloads.add(payload)
+            else:
+                self._journal.hold(len(entry))
+            self._payloads.share(entry, number)
+        else:
+            last_id = 0
+        self._cost += 0 if number is None else len(payload)
+        return last_id
+
+    def _add_shared(self, session: Session, entry: bytes, payload_bytes: int) -> bool:
+        """Return whether the entry was added to the inbox."""
+        tail = 0 if session.inbox is None else session.inbox.tail
+        (self.enqueue if entry_qos(entry) else self._send_once)(session, entry)
+        if (inbox := session.inbox) is None or inbox.tail == tail:
+            return False
+        # Connected clients that lag count in full, so that sharing does not make their inboxes overflow sooner.
+        if not inbox.readers or self._sessions.limits.fill(inbox.count, inbox.size_bytes) < LAGGING_FILL:
+            self._cost += MATCH_BYTES - payload_bytes
+        return True
 
     def _send_once(self, session: Session, entry: bytes) -> None:
         """QoS 0 is only for connected clients, and is stored only to wait behind other messages."""
@@ -159,8 +211,11 @@ class Dispatcher:
             self._cursors.save()
             if direct:
                 self._journal.after(partial(_send, direct))
+            payloads = self._payloads if self._payloads.entries else None
             for inbox in touched:
-                inbox.save()
+                inbox.save(payloads)
+            if payloads is not None:
+                payloads.save()
 
 
 def _send(direct: dict[Reader, list[Delivery]]) -> None:

@@ -21,6 +21,7 @@ from logcluster.core.mqtt.budgets import Budgets
 from logcluster.core.mqtt.filter_tree import shrink
 from logcluster.core.mqtt.journal import Journal
 from logcluster.core.mqtt.messages import NEVER_MS, PURGED_ENTRY, entry_expiry_ms, entry_qos, is_expired
+from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.readers import (
     FREE_BYTES,
     FULL,
@@ -213,12 +214,12 @@ class Inbox:
         self.tail += 1
         self.size_bytes += len(entry)
 
-    def save(self) -> None:
+    def save(self, payloads: Payloads | None = None) -> None:
         """Record the new entries and the progress. The caller ends the journal's operation."""
         journal = self._host.journal
         self._host.unsaved.pop(self, None)
         if self._added:
-            self._save_added()
+            self._save_added(payloads)
         for end in self._emptied:
             journal.delete(records.chunk_key(self.session_id, end - 1))
         self._emptied.clear()
@@ -232,7 +233,7 @@ class Inbox:
         releasing, self._releasing = self._releasing, []
         journal.after(partial(self._on_saved, self.tail, unfinished[0] if unfinished else self.next, releasing))
 
-    def _save_added(self) -> None:
+    def _save_added(self, payloads: Payloads | None) -> None:
         added, self._added = self._added, []
         first, start, size_bytes = self.tail - len(added), 0, 0
         for end, entry in enumerate(added, 1):
@@ -241,7 +242,11 @@ class Inbox:
                 chunk = _Chunk(first + start, added[start:end])
                 self._chunks.append(chunk)
                 journal = self._host.journal
-                journal.put(records.chunk_key(self.session_id, chunk.end - 1), ChunkRecord(chunk.first, chunk.entries))
+                key = records.chunk_key(self.session_id, chunk.end - 1)
+                if payloads is None:
+                    journal.put(key, ChunkRecord(chunk.first, chunk.entries))
+                else:
+                    journal.put(key, payloads.stored_chunk(key, chunk.first, chunk.entries))
                 journal.when_stored(partial(self._on_stored, chunk))
                 self._host.queued_count += end - start
                 self._host.queued_bytes += size_bytes

@@ -70,6 +70,11 @@ class Journal:
         self._open.size_bytes += size_bytes + CHANGE_OVERHEAD_BYTES
         self.size_bytes += size_bytes + CHANGE_OVERHEAD_BYTES
 
+    def hold(self, size_bytes: int) -> None:
+        """Count memory that is not recorded, but stays in use until the store has this operation."""
+        self._open.size_bytes += size_bytes
+        self.size_bytes += size_bytes
+
     def end(self) -> None:
         """End an atomic operation."""
         batch = self._open

@@ -39,9 +39,13 @@ MAPS: Final = b"j"
 """It needs `MQTT_MAPS_LEVEL`."""
 WILL_AUTHOR: Final = b"k"
 """It needs `AUTHORS_LEVEL`."""
+HAS_PAYLOADS: Final = b"l"
+"""Like `HOLDERS` and `PAYLOAD`, it needs `MQTT_PAYLOADS_LEVEL`."""
 CHUNK: Final = b"x"
-"""This kind and the next stay in the store. A new leader loads the others, in the order of their keys."""
+"""This kind and those after it stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
+HOLDERS: Final = b"z"
+PAYLOAD: Final = b"~"
 
 
 class Owner(NamedTuple):
@@ -105,6 +109,32 @@ class ChunkRecord(NamedTuple):
 
     first: int
     entries: list[bytes]
+
+
+class Reference(NamedTuple):
+    """An entry that consists of `head` and a shared payload."""
+
+    head: bytes
+    number: int
+
+
+class StoredChunk(NamedTuple):
+    """A `ChunkRecord` as the store has it."""
+
+    first: int
+    entries: list[bytes | Reference]
+
+
+class PayloadRecord(NamedTuple):
+    """A payload that several chunks share."""
+
+    data: bytes
+
+
+class HoldersRecord(NamedTuple):
+    """The chunks that were written with a reference to the payload of the same number."""
+
+    chunk_keys: list[bytes]
 
 
 class Cursor(NamedTuple):
@@ -207,6 +237,8 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }
+STORED_TYPES: Final = RECORD_TYPES | {HAS_PAYLOADS: Mark, HOLDERS: HoldersRecord, PAYLOAD: PayloadRecord}
+"""Includes the kinds that never leave a cluster, because chunks are exported whole."""
 
 
 def numbered_key(kind: bytes, number: int) -> bytes:

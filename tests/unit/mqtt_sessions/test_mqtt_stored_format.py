@@ -5,7 +5,7 @@ import pytest
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.errors import CorruptMessage
-from logcluster.wire.mqtt_records import decode_record, encode_record
+from logcluster.wire.mqtt_records import decode_record, encode_record, whole_chunk
 
 MESSAGE = records.LogMessage("mqtt", 1, b"t", b"v", [("h", b"x")])
 STORED = [
@@ -35,6 +35,9 @@ STORED = [
     (records.CHUNK, records.ChunkRecord(1, [b"e"]), "920191c40165"),
     (records.RETAINED, records.RetainedRecord(b"i", 1, 2, 0, b"b", "u"), "96c40169010200c40162a175"),
     (records.WILL_AUTHOR, records.WillAuthor("a"), "91a161"),
+    (records.HAS_PAYLOADS, records.Mark(), "90"),
+    (records.HOLDERS, records.HoldersRecord([b"k"]), "9191c4016b"),
+    (records.PAYLOAD, records.PayloadRecord(b"p"), "91c40170"),
 ]
 
 
@@ -48,6 +51,15 @@ def test_a_retained_message_without_a_user_keeps_the_bytes_of_feature_level_3():
     record, stored = records.RetainedRecord(b"i", 1, 2, 0, b"b"), bytes.fromhex("95c40169010200c40162")
     assert encode_record(record.stored()) == encode_record(record._replace(user="u").stored(keeps_user=False)) == stored
     assert decode_record(records.RETAINED, stored) == record
+
+
+def test_a_chunk_needs_its_shared_payload_unless_it_was_deleted_meanwhile():
+    chunk, payload_key = bytes.fromhex("920192c4016592c4016807"), records.numbered_key(records.PAYLOAD, 7)
+    assert encode_record(records.StoredChunk(1, [b"e", records.Reference(b"h", 7)])) == chunk
+    assert whole_chunk(b"x", chunk, {payload_key: bytes.fromhex("91c40170")}.get) == (1, [b"e", b"hp"])
+    assert whole_chunk(b"x", chunk, {}.get) is None
+    with pytest.raises(CorruptMessage):
+        whole_chunk(b"x", chunk, {b"x": chunk}.get)
 
 
 def test_a_packet_id_without_a_checksum_still_opens():

@@ -64,5 +64,5 @@ def _stored(node: Node, allowed: frozenset[bytes]) -> Iterator[str]:
     for shard in node.components.require(MqttSessions).runtimes[MQTT_SESSIONS_TOPIC].shards:
         keys = [key.removeprefix(records.PREFIX) for key, _ in store.read(shard.partition.topic_id_partition, b"")]
         if others := [key for key in keys if key[:1] not in allowed]:
-            kind = records.RECORD_TYPES[others[0][:1]].__name__
+            kind = records.STORED_TYPES[others[0][:1]].__name__
             yield f"stores {len(others)} keys too many in shard {shard.index}, first {others[0]!r} ({kind})"
