@@ -292,7 +292,7 @@ async def test_a_starting_broker_asks_for_a_retry(broker):
     await asyncio.sleep(2)
     client = await broker.connect()
     await asyncio.sleep(0.1)
-    assert client.is_closed == (broker.port != "sqs")  # SQS responds with 503
+    assert client.is_closed == (broker.port in ("amqp", "mqtt"))  # Kafka answers ApiVersions, and SQS responds with 503
     assert await client.log_in("ann") == RETRY
 
 

@@ -28,7 +28,8 @@ RULES: Final = PortRules(
     write_buffer_bytes=16 * KIB,
     check_interval_ms=CHECK_INTERVAL_MS,
     handshake_timeout_ms=REQUEST_TIMEOUT_MS,
-    accepts_when_unavailable=True,
+    accepts_when_starting=True,
+    accepts_when_isolated=True,
 )
 
 _STATUS_LINES: Final = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus}

@@ -128,8 +128,9 @@ class ClientConnection(LaneProtocol, ABC):
     def _try_begin(self) -> bool:
         """Refuse before the first byte. Clients take a later refusal for a wrong password, or reset their backoff."""
         services, rules = self.listener.services, self.listener.rules
-        if not rules.accepts_when_unavailable and (services.is_starting() or services.is_isolated()):
-            self.refuse(Cause.UNAVAILABLE, "the broker is starting" if services.is_starting() else ISOLATED)
+        is_starting = services.is_starting() and not rules.accepts_when_starting
+        if is_starting or (services.is_isolated() and not rules.accepts_when_isolated):
+            self.refuse(Cause.UNAVAILABLE, "the broker is starting" if is_starting else ISOLATED)
             return False
         try:
             if rules.revokes_at_once:

@@ -37,7 +37,7 @@ class PortRules(NamedTuple):
     Attributes:
         slots_setting: the setting that limits its connections.
         revokes_at_once: rights are checked on accepting and on every change, not only at the next periodic check.
-        accepts_when_unavailable: a starting or isolated broker refuses each request instead of the connection.
+        accepts_when_starting, accepts_when_isolated: the broker then decides for each request, not for the connection.
         pushes: it sends deliveries without a request, so a busy client leaves them unread.
     """
 
@@ -48,7 +48,8 @@ class PortRules(NamedTuple):
     check_interval_ms: int
     handshake_timeout_ms: int
     revokes_at_once: bool = False
-    accepts_when_unavailable: bool = False
+    accepts_when_starting: bool = False
+    accepts_when_isolated: bool = False
     pushes: bool = False
 
 

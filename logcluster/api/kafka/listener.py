@@ -24,6 +24,7 @@ RULES: Final = PortRules(
     "listeners.connections_max",
     read_bytes_max=SPACE_SIZE_BYTES,
     write_buffer_bytes=MIB,
+    accepts_when_starting=True,  # older clients take a close at ApiVersions for an old broker
     check_interval_ms=2_000,
     handshake_timeout_ms=600_000,
     revokes_at_once=True,
