@@ -19,7 +19,10 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory that the users of one broker share. One user may take half of each pool."""
 
     connection_buffers_bytes_max: Dynamic[PoolBytes] = 128 * MIB
-    """Memory for the unsent output and the stalled input of client connections, and for fetches in progress."""
+    """Memory for the unsent output and the stalled input of lane, Kafka and SQS connections, and for fetches in
+    progress."""
+    delivery_buffers_bytes_max: Dynamic[PoolBytes] = 128 * MIB
+    """Memory for the unsent output and the stalled input of AMQP and MQTT connections."""
     groups_bytes_max: Dynamic[PoolBytes] = 96 * MIB
     """Memory for the consumer groups and share groups that have members, and that this broker coordinates."""
     transactions_bytes_max: Dynamic[PoolBytes] = 32 * MIB

@@ -55,7 +55,8 @@ class Broker:
             if isinstance(component, Kafka):  # ten idle minutes take too long, even in virtual time
                 assert component.listener.rules.handshake_timeout_ms == 600_000
                 component.listener.rules = component.listener.rules._replace(handshake_timeout_ms=KAFKA_IDLE_S * 1_000)
-        self.buffers, seals = self.context.pools["connection_buffers"], self.context.authentication.seals
+        pool = "delivery_buffers" if self.port in ("amqp", "mqtt") else "connection_buffers"
+        self.buffers, seals = self.context.pools[pool], self.context.authentication.seals
         for name in ("ann", "bob"):
             key = seals.new_key(name, name.upper(), 0)
             self.access_keys[name] = key.key_id, seals.secret_of(name, key)
@@ -229,16 +230,17 @@ async def test_a_user_far_above_its_share_cannot_fill_another_socket(broker):
     await broker.until(lambda: client.is_closed, 1)
 
 
-@pytest.mark.parametrize(("size", "quarters"), [(70_000, 3), (7, 8)])
+@pytest.mark.parametrize("size", [700_000, 7])
 @clause(("amqp", "mqtt"))  # `test_kafka_request_memory.py` has Kafka's fetches; SQS responses do not wait
-async def test_deliveries_wait_while_their_user_has_no_room(broker, size, quarters):
+async def test_deliveries_wait_while_their_user_has_no_room(broker, size):
     ann, bob = await broker.session("ann"), await broker.session("bob")
     publish_to_ann, publish_to_bob = await ann.subscribe("a", size), await bob.subscribe("b", size)
-    broker.buffers.add("ann", broker.buffers.share_bytes * quarters // 4 + 1)
+    broker.buffers.add("ann", 2 * broker.buffers.share_bytes - 15 * size)
     bob.send(publish_to_ann + publish_to_bob)
     await asyncio.sleep(5)
     assert (b"payload" in ann.received, b"payload" in bob.received) == (False, True)
-    broker.buffers.add("ann", -2)
+    assert broker.context.pools.refusals[broker.buffers.limit]
+    broker.buffers.add("ann", -size - 10_000)
     await broker.until(lambda: b"payload" in ann.received, 3)
 
 

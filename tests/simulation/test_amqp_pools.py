@@ -257,7 +257,7 @@ async def test_a_consumer_that_holds_little_keeps_its_prefetch_beside_one_that_h
 
 @with_pools(amqp_channels=100_000)
 async def test_messages_wait_in_their_queue_while_there_is_no_memory_to_send_them(scene):
-    ann, buffers = await scene.connect("ann"), scene.pool("connection_buffers")
+    ann, buffers = await scene.connect("ann"), scene.pool("delivery_buffers")
     pushed, fetched = await ann.fan_out(2)
     assert await ann.is_stored("", 70_000, "amq.fanout")
     returned, give_back = [], DurableHolder.give_back
@@ -271,13 +271,13 @@ async def test_messages_wait_in_their_queue_while_there_is_no_memory_to_send_the
     assert [one.redelivered for one in ann.arrived(Basic.Deliver | Basic.GetOk)] == [False, False]
 
 
-@with_pools(connection_buffers=4_000_000)
+@with_pools(delivery_buffers=4_000_000)
 async def test_a_busy_consumer_gets_a_small_buffer_while_its_user_is_short_of_memory(scene):
     ann, bob = await scene.connect("ann"), await scene.connect("bob")
     await ann.declare("jobs", exclusive=True)
     for _ in range(40):
         assert await bob.is_stored("jobs", 20_000)
-    scene.pool("connection_buffers").add("ann", 1_600_000)
+    scene.pool("delivery_buffers").add("ann", 1_600_000)
     ann.transport.pause_reading()
     ann.send(Basic.Consume(queue="jobs", no_ack=True))
     await scene.world.sleep_ms(500)

@@ -170,7 +170,9 @@ async def test_stalled_clients_hold_only_their_share_and_lose_nothing(cluster):
     await cluster.world.sleep_ms(3_000)
     queued = [item[3] for one in stalled for item in one.session._attachment.window._queue or ()]
     cached = [e for n in range(20) for chunk in cluster.session(f"stalled-{n}").inbox._chunks for e in chunk.entries]
-    assert sum(map(len, queued + cached)) <= cluster.pools["mqtt_deliveries"].held_by("alice") * 1.05 < 300_000
+    pool = cluster.pools["mqtt_deliveries"]
+    assert sum(map(len, queued + cached)) <= pool.held_by("alice") * 1.05
+    assert pool.held_by("alice") < 4 * pool.share_bytes - 14 * 20_000, "the overdraft leaves room for smaller messages"
     assert cluster.pools.refusals["pools.mqtt_deliveries_bytes_max"]
     await other.publish("small", *[bytes(500)] * 5)
     await own.wait_for(5)

@@ -26,7 +26,6 @@ FLUSH_TIMEOUT_MS: Final = 10_000
 """For the client to take the output that remains when the connection closes."""
 DELIVERIES_FLUSH_TIMEOUT_MS: Final = 30 * 60_000
 """The same, if it is closed for its buffers and they hold deliveries, of which there may be no other copy."""
-SMALL_DELIVERY_BYTES_MAX: Final = 64 * KIB
 UNCOUNTED_BYTES_MAX: Final = 2 * KIB
 """A connection that holds no more is never closed to free its user's buffers."""
 
@@ -228,18 +227,18 @@ class ClientConnection(LaneProtocol, ABC):
         """Return whether a delivery may be written. If not, `on_writable` follows.
 
         This bounds the memory of deliveries, so the connection is not closed for them. While the user is short of
-        memory, small ones still go to the sockets that are being read.
+        memory, smaller ones still go to the sockets that are being read.
 
         Args:
             size_bytes: 0 if no message would be written.
-            is_awaited: it is a response, which counts as small and may follow a full buffer.
+            is_awaited: it is a response, which may follow a full buffer.
         """
         listener, socket, user = self.listener, self.socket, self.user
         if user is not None and (listener.buffers.used_bytes or socket.unsent_bytes()):
             self.account()
             if not listener.has_room(user):
                 socket.set_narrow(True, listener.rules.write_buffer_bytes)
-                if not ((is_awaited or size_bytes <= SMALL_DELIVERY_BYTES_MAX) and listener.may_overdraw(user)):
+                if max(size_bytes, 1) > listener.buffers.overdraft_bytes(user, shares=2):
                     listener.wait_for_room(self, user)
                     return False
         if socket.is_full and not is_awaited:

@@ -99,7 +99,7 @@ class ClientListener(ABC):
         self.services, self.rules = services, rules
         self.clock, self.turns, self.scope = services.clock, services.turns, services.scope
         self.quotas, self.budget, self.pools = services.quotas, services.budget, services.pools
-        self.buffers = services.pools["connection_buffers"]
+        self.buffers = services.pools["delivery_buffers" if rules.pushes else "connection_buffers"]
         self.slots: Slots[Connection] = Slots(services.connections_max)
         self.space = memoryview(bytearray(rules.read_bytes_max))
         self.accepted_total = self.refused_total = self.ended_total = self.incidents = self.rights_version = 0
@@ -183,17 +183,12 @@ class ClientListener(ABC):
         """Whether output of any size may be written. Busy consumers must leave a part of their user's share free."""
         return self.buffers.has_headroom(user, self.buffers.share_bytes // 4 if self.rules.pushes else 1)
 
-    def may_overdraw(self, user: str) -> bool:
-        """Whether output that is unlikely to stay in memory may be written."""
-        pool = self.buffers
-        return pool.fits(user, 1) or (
-            pool.held_by(user) < 2 * pool.share_bytes and pool.used_bytes < 2 * pool.bytes_max
-        )
-
     def wait_for_room(self, connection: Connection, user: str) -> None:
         """Call `on_writable` when the user `has_room` again."""
         if not self._waiting:
             asyncio.get_running_loop().call_soon(self._wake_waiting)
+        if not self._waiting[user]:
+            self.pools.report(self.buffers.limit, user)
         self._waiting[user][connection] = None
 
     def _wake_waiting(self) -> None:

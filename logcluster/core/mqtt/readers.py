@@ -40,8 +40,8 @@ class Allowance(NamedTuple):
 FULL: Final = Allowance(WINDOW_MAX, WINDOW_BYTES, maxsize)
 _REDUCED: Final = Allowance(16, 16 * KIB, maxsize)
 _SINGLE: Final = Allowance(1, 1, maxsize)
-_SMALL: Final = Allowance(1, 1, 16 * KIB)
-_MINIMAL: Final = Allowance(1, 1, FREE_BYTES)
+OVERDRAFT_SHARES: Final = 4
+"""An unacknowledged entry is charged although it has usually left the broker."""
 
 
 class Channel(Protocol):
@@ -107,6 +107,6 @@ def allowance(budgets: Budgets, user: str) -> Allowance:
         return FULL if budgets.sessions.fits(user, 1) else _REDUCED
     if pool.fits(user, pool.bytes_max // 8):
         return _REDUCED
-    if not pool.fits(user, 1):
-        return _MINIMAL
-    return _SINGLE if pool.fits(user, pool.bytes_max // 16) or not pool.held_by(user) else _SMALL
+    if pool.has_headroom(user, pool.bytes_max // 16):
+        return _SINGLE
+    return Allowance(1, 1, max(FREE_BYTES, pool.overdraft_bytes(user, shares=OVERDRAFT_SHARES)))

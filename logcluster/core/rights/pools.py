@@ -7,12 +7,14 @@ at their limits still leave room for the others. A cluster without users has no 
 from __future__ import annotations
 
 from collections.abc import Callable
+from sys import maxsize
 from typing import Final
 
 from logcluster.model.errors import LimitExceeded
 
 RESERVE_DIVISOR: Final = 8
 SMALL_USER_DIVISOR: Final = 64
+OVERDRAFT_DIVISOR: Final = 16
 SLOT_RESERVE_DIVISOR: Final = 10
 
 
@@ -81,6 +83,17 @@ class Pool:
     def has_headroom(self, user: str, size: int) -> bool:
         """Like `fits`, but a user who holds less only needs room to double that, so it can use the reserve."""
         return self.fits(user, min(self.held_by(user) + 1, size))
+
+    def overdraft_bytes(self, user: str, *, shares: int) -> int:
+        """Return the largest delivery for a consumer that holds nothing, while stalled ones hold the user's share.
+
+        It is a fraction of what remains of this many shares, so stalled deliveries never stop smaller ones. Without
+        users there is nobody to protect, and such a consumer always gets its next message.
+        """
+        if not self._has_shares():
+            return maxsize
+        remaining = min(shares * self.share_bytes - self.held_by(user), shares * self.bytes_max - self.used_bytes)
+        return remaining // OVERDRAFT_DIVISOR
 
     def check(self, user: str, size: int) -> None:
         """Raise `LimitExceeded`, and report it, unless the size fits. This takes nothing: call `add` too."""

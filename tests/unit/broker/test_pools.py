@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from logcluster.broker.requests.batch_checks import BatchChecks
+from logcluster.core.mqtt.readers import allowance
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LimitExceeded, Overloaded
 
@@ -67,3 +68,12 @@ async def test_batches_that_wait_for_validation_leave_room_for_another_user():
         add("first")
     add("second")
     await checks.close()
+
+
+@pytest.mark.parametrize(
+    ("has_users", "stalled_mb", "is_served"), [(True, 70, True), (True, 120, False), (False, 900, True)]
+)
+def test_stalled_subscribers_stop_a_reading_one_only_after_the_overdraft(has_users, stalled_mb, is_served):
+    pool = Pool("limit", 64_000_000, has_shares=lambda: has_users)
+    pool.add("user", stalled_mb * 1_000_000)
+    assert (allowance(Mock(deliveries=pool.account()), "user").entry_bytes >= 1_000_000) == is_served
