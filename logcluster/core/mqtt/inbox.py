@@ -337,7 +337,7 @@ class Inbox:
     def deliver(self, wall_ms: int) -> None:
         """Give the readers what they have room for, in turns."""
         budgets, is_light = self._host.budgets, self.size_bytes < FREE_BYTES
-        turns: list[_Turn] = [(one, [], FULL if is_light else allowance(budgets, one.user)) for one in self.readers]
+        turns: list[_Turn] = [(one, [], FULL if is_light else allowance(budgets, one)) for one in self.readers]
         self._fill(list(turns), wall_ms)
         for reader, deliveries, _ in turns:
             if deliveries:
@@ -465,6 +465,7 @@ class Inbox:
                     chunk = self._find(sequence)
                     assert chunk is not None, "a chunk stays in memory while a reader holds one of its entries"
                 self._finish(sequence, chunk, reader)
+        reader.has_finished |= chunk is not None
         if reader.charged_bytes:
             reader.charge(self._host.budgets.deliveries)
         if self._releasing:

@@ -39,7 +39,6 @@ class Allowance(NamedTuple):
 
 FULL: Final = Allowance(WINDOW_MAX, WINDOW_BYTES, maxsize)
 _REDUCED: Final = Allowance(16, 16 * KIB, maxsize)
-_SINGLE: Final = Allowance(1, 1, maxsize)
 OVERDRAFT_SHARES: Final = 4
 """An unacknowledged entry is charged although it has usually left the broker."""
 
@@ -63,6 +62,7 @@ class Reader:
         "direct_bytes",
         "direct_count",
         "handle",
+        "has_finished",
         "size_bytes",
         "user",
         "window",
@@ -73,6 +73,8 @@ class Reader:
         self.handle = handle
         self.window = min(window, WINDOW_MAX)
         self.user = user
+        self.has_finished = False
+        """Whether it has ever finished an entry."""
         self.count = self.size_bytes = self.direct_bytes = self.direct_count = self.charged_bytes = 0
 
     def note_sent(self, direct_bytes: int) -> None:
@@ -99,14 +101,15 @@ def may_read_ahead(account: Account, user: str, size_bytes: int = 0) -> bool:
     return account.fits(user, account.pool.bytes_max // 4 + size_bytes)
 
 
-def allowance(budgets: Budgets, user: str) -> Allowance:
-    """Return what a reader of this user may have now."""
-    pool = budgets.deliveries.pool
+def allowance(budgets: Budgets, reader: Reader) -> Allowance:
+    """Return what a reader may have now."""
+    pool, user = budgets.deliveries.pool, reader.user
     if may_read_ahead(budgets.deliveries, user):
         # A session remembers its unfinished entries after the connection has ended.
         return FULL if budgets.sessions.fits(user, 1) else _REDUCED
-    if pool.fits(user, pool.bytes_max // 8):
-        return _REDUCED
-    if pool.has_headroom(user, pool.bytes_max // 16):
-        return _SINGLE
-    return Allowance(1, 1, max(FREE_BYTES, pool.overdraft_bytes(user, shares=OVERDRAFT_SHARES)))
+    overdraft_bytes = pool.overdraft_bytes(user, shares=OVERDRAFT_SHARES)
+    entry_bytes = maxsize if pool.has_headroom(user, pool.bytes_max // 16) else max(FREE_BYTES, overdraft_bytes)
+    if reader.has_finished and overdraft_bytes >= _REDUCED.size_bytes and budgets.sessions.fits(user, 1):
+        # With a small window, a client that keeps up would fall behind until its session overflows.
+        return Allowance(overdraft_bytes // KIB, overdraft_bytes, entry_bytes)
+    return _REDUCED if pool.fits(user, pool.bytes_max // 8) else Allowance(1, 1, entry_bytes)

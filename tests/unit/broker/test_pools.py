@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from logcluster.broker.requests.batch_checks import BatchChecks
-from logcluster.core.mqtt.readers import allowance
+from logcluster.core.mqtt.readers import Reader, allowance
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LimitExceeded, Overloaded
 
@@ -76,4 +76,8 @@ async def test_batches_that_wait_for_validation_leave_room_for_another_user():
 def test_stalled_subscribers_stop_a_reading_one_only_after_the_overdraft(has_users, stalled_mb, is_served):
     pool = Pool("limit", 64_000_000, has_shares=lambda: has_users)
     pool.add("user", stalled_mb * 1_000_000)
-    assert (allowance(Mock(deliveries=pool.account()), "user").entry_bytes >= 1_000_000) == is_served
+    budgets, reader = Mock(deliveries=pool.account()), Reader(Mock(), 1, 100, "user")
+    assert (allowance(budgets, reader).entry_bytes >= 1_000_000) == is_served
+    assert allowance(budgets, reader).window == 1
+    reader.has_finished = True
+    assert allowance(budgets, reader).window >= 100
