@@ -244,6 +244,15 @@ async def test_deliveries_wait_while_their_user_has_no_room(broker, size):
     await broker.until(lambda: b"payload" in ann.received, 3)
 
 
+@clause(("amqp", "mqtt"))
+async def test_a_slow_publisher_stays_while_busy_consumers_hold_the_share(broker):
+    ann = await broker.session("ann")
+    broker.buffers.add("ann", broker.buffers.share_bytes)
+    ann.send(ann.partial_request)
+    await asyncio.sleep(8)
+    assert not ann.is_closed
+
+
 @pytest.mark.parametrize("stalls_input", [False, True])
 @clause(("amqp", "mqtt"))
 async def test_a_busy_consumer_keeps_its_deliveries_and_does_not_stop_small_ones(broker, stalls_input):

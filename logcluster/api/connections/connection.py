@@ -26,6 +26,8 @@ FLUSH_TIMEOUT_MS: Final = 10_000
 """For the client to take the output that remains when the connection closes."""
 DELIVERIES_FLUSH_TIMEOUT_MS: Final = 30 * 60_000
 """The same, if it is closed for its buffers and they hold deliveries, of which there may be no other copy."""
+SMALL_INPUT_DIVISOR: Final = 8_192
+"""Input up to this part of the pool, 16 KiB by default, may stall on a port with deliveries."""
 UNCOUNTED_BYTES_MAX: Final = 2 * KIB
 """A connection that holds no more is never closed to free its user's buffers."""
 
@@ -275,6 +277,12 @@ class ClientConnection(LaneProtocol, ABC):
                 self.on_writable()  # small deliveries may fit again before `has_room`
         has_deliveries = bool(self._delivery_samples and unsent_bytes)
         is_paced = has_deliveries and size_bytes - unsent_bytes <= UNCOUNTED_BYTES_MAX
+        if self.listener.rules.pushes and not unsent_bytes:
+            # Busy consumers can hold the share for long. That is no reason to close a slow publisher.
+            is_paced = (
+                size_bytes <= self.listener.buffers.bytes_max // SMALL_INPUT_DIVISOR
+                or not self.listener.pools.has_shares()
+            )
         if is_stalled and not is_paced and not self.listener.buffers.fits(user, 1):
             self._keeps_output = has_deliveries
             self._evict_for_buffers()
