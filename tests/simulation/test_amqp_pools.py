@@ -117,7 +117,7 @@ async def test_stalled_exclusive_queues_take_only_their_users_share(scene):
     await ann.declare("own", exclusive=True)
     await bob.declare("replies", exclusive=True)
     # Five copies would exceed the share, but they have one body.
-    assert [await ann.is_stored("", 90_000, "amq.fanout") for _ in range(3)] == [True, True, False]
+    assert [await ann.is_stored("", 65_000, "amq.fanout") for _ in range(3)] == [True, True, False]
     assert scene.refusals("amqp_messages") == 5
     while await ann.is_stored("site-0", 1_000):
         pass

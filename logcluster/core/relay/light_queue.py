@@ -24,6 +24,7 @@ QUEUE_BYTES_MAX: Final = 64 * MIB
 SHORT_QUEUE_BYTES: Final = 16 * KIB
 HEADROOM_DIVISOR: Final = 32
 """This part of each share is left for short queues, so that stalled queues do not stop working ones."""
+HEADROOM_BYTES_MAX: Final = 16 * MIB
 DELIVERIES_PER_STEP: Final = 1_024
 LENGTH_LIMIT: Final = "queue_length"
 SIZE_LIMIT: Final = "exclusive_queue_size"
@@ -223,7 +224,12 @@ class LightQueue(Generic[Key]):
                 limit=SIZE_LIMIT,
             )
         pool = memory.pool
-        headroom_bytes = 0 if self._memory_bytes < SHORT_QUEUE_BYTES else pool.share_bytes // HEADROOM_DIVISOR
+        headroom_bytes = 0
+        if self._memory_bytes >= SHORT_QUEUE_BYTES:  # it leaves as much as it holds, for the bursts of shorter queues
+            share_bytes = pool.share_bytes
+            headroom_bytes = max(
+                share_bytes // HEADROOM_DIVISOR, min(self._memory_bytes, HEADROOM_BYTES_MAX, share_bytes // 4)
+            )
         if not pool.fits(self.user, size_bytes + headroom_bytes):
             cost = sum(memory.cost(self.user, message, size) for message, size in zip(messages, sizes, strict=True))
             if not pool.fits(self.user, cost + headroom_bytes):

@@ -216,6 +216,17 @@ def test_queues_share_the_memory_of_their_user():
     publish(second, *"cd")
 
 
+def test_a_stalled_queue_leaves_room_for_a_burst_in_another():
+    memory = MessageMemory(Pool("pool", 2_000_000))
+    stalled, working = make(memory), make(memory)
+    with pytest.raises(QueueFull):
+        for number in range(100):
+            publish(stalled, f"{number:10000}")
+    for number in range(10):
+        publish(working, f"{number:10000}")
+    assert working.ready_count == 10
+
+
 def test_a_backlog_is_dealt_in_steps():
     queue = make()
     publish(queue, *"a" * (DELIVERIES_PER_STEP + 1))
