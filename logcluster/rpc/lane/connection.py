@@ -114,6 +114,16 @@ class DeadlineWatch(Generic[CallType]):
             call.expire()
 
 
+def _write_large(transport: asyncio.Transport, part: bytes | bytearray | memoryview) -> None:
+    if len(part) <= frames.UNJOINED_SIZE_BYTES or transport.get_extra_info("ssl_object") is None:
+        transport.write(part)
+        return
+    # The TLS layer passes on a single write of any size without calling `pause_writing`.
+    for start in range(0, len(part), frames.UNJOINED_SIZE_BYTES):
+        if not transport.is_closing():
+            transport.write(memoryview(part)[start : start + frames.UNJOINED_SIZE_BYTES])
+
+
 def write_parts(transport: asyncio.Transport, parts: Iterable[bytes | bytearray | memoryview]) -> None:
     """Write what may have large parts: those are passed on without a copy, small ones joined.
 
@@ -129,7 +139,7 @@ def write_parts(transport: asyncio.Transport, parts: Iterable[bytes | bytearray 
                 group = []
                 group_size_bytes = 0
             if size >= frames.UNJOINED_SIZE_BYTES:
-                transport.write(part)
+                _write_large(transport, part)
                 continue
         group.append(part)
         group_size_bytes += size

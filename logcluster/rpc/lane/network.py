@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
 import socket
 import ssl
@@ -229,6 +230,16 @@ def abort_later(transport: asyncio.WriteTransport, delay_s: float) -> None:
             transport.abort()
 
     asyncio.get_running_loop().call_later(delay_s, abort)
+
+
+def transport_below_tls(transport: asyncio.Transport) -> asyncio.Transport | None:
+    """Return the TCP transport of a TLS transport, whose `get_write_buffer_size` leaves out what waits there.
+
+    Neither event loop has a public way, and uvloop keeps it in a C field.
+    """
+    if (protocol := transport.get_extra_info("uvloop.sslproto")) is None:
+        return getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
+    return next((one for one in gc.get_referents(protocol) if type(one).__name__ == "TCPTransport"), None)
 
 
 def prepare_transport(transport: asyncio.Transport) -> None:
