@@ -59,7 +59,7 @@ class FakeSession:
         self.expiry_s = min(request.expiry_s, owner.expiry_s_max)
         self.calls: list[tuple[Any, ...]] = []
         self.limits: list[str] = []
-        self.alias_bytes, self.delivers_early = 0, False
+        self.alias_bytes, self.delivers_early, self.is_paused = 0, False, False
         self.published: list[Publication] = []
         self.outgoing: list[Outgoing] = []
         self.closed: tuple[bool, int | None] | None = None
@@ -125,6 +125,10 @@ class FakeSession:
     def offer(self, *outgoing: Outgoing) -> None:
         self.outgoing += outgoing
         self.receiver.on_outgoing()
+
+    def set_paused(self, is_paused: bool) -> None:
+        self._expect(True, "set_paused after close")
+        self.is_paused = is_paused
 
     def next_size_bytes(self) -> int:
         return len(self.outgoing[0][2] or b"") if self.outgoing else 0

@@ -23,6 +23,8 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     progress."""
     delivery_buffers_bytes_max: Dynamic[PoolBytes] = 128 * MIB
     """Memory for the unsent output and the stalled input of AMQP and MQTT connections."""
+    delivery_spool_bytes_max: Dynamic[PoolBytes] = 32_768 * MIB
+    """Disk space for the unsent output of AMQP and MQTT connections that does not fit in memory."""
     groups_bytes_max: Dynamic[PoolBytes] = 96 * MIB
     """Memory for the consumer groups and share groups that have members, and that this broker coordinates."""
     transactions_bytes_max: Dynamic[PoolBytes] = 32 * MIB
@@ -54,7 +56,10 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for the MQTT sessions that this broker leads, with their subscriptions and wills, and for topic aliases.
     A session with one subscription takes about 1.8 KB."""
     mqtt_deliveries_bytes_max: Dynamic[PoolBytes] = 64 * MIB
-    """Memory for messages on their way to MQTT clients. As it fills, clients get fewer messages at a time."""
+    """Memory for messages on their way from MQTT sessions to their connections."""
+    mqtt_windows_bytes_max: Dynamic[PoolBytes] = 96 * MIB
+    """Memory for the state of unacknowledged MQTT deliveries, 400 bytes for each. As it fills, clients get fewer
+    messages at a time, but at least 20."""
     mqtt_qos2_bytes_max: Dynamic[PoolBytes] = 48 * MIB
     """Memory for the QoS 2 messages that wait for their topic, and for the packet IDs that wait for PUBREL."""
     mqtt_requests_bytes_max: Dynamic[PoolBytes] = 32 * MIB

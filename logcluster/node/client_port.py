@@ -7,6 +7,7 @@ from functools import partial
 from operator import attrgetter
 
 from logcluster.api.connections.listener import ClientListener, NodeServices, PortRules
+from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.logins import ClientLogins
 from logcluster.broker.requests.access import Operation
 from logcluster.metrics.node_sources import server_source
@@ -20,10 +21,19 @@ from logcluster.runtime.scope import TaskScope
 def node_services(context: NodeContext, rules: PortRules, network: LaneNetwork) -> NodeServices:
     """Collect the services for a listener. `network` applies unless the node has its own."""
     security = context.security
+    spool = Spool(
+        f"{context.config.data.dir}/spool/{rules.name}",
+        context.filesystem,
+        disk=context.disk,
+        space=context.logs.space,
+        pools=context.pools,
+        clock=context.clock,
+    )
     return NodeServices(
         clock=context.clock,
         quotas=context.quotas,
         pools=context.pools,
+        spool=spool if rules.pushes else None,
         logins=ClientLogins(
             context.authentication.authenticator,
             security.certificates,

@@ -98,11 +98,13 @@ class Leave(_Item, tag=9):
 
 
 class Settle(_Item, tag=10):
-    """A `core.mqtt.outgoing.Report`."""
+    """A `core.mqtt.outgoing.Report`. Version 0.13.0 omits and ignores the last two fields."""
 
     received: list[int]
     finished: list[int]
     direct_bytes: int
+    sent_bytes: int = 0
+    is_paused: bool = False
 
 
 class UseProducer(_Item, tag=11):

@@ -8,7 +8,9 @@ before the login, unread responses and revocation.
 import asyncio
 import gc
 import inspect
+import re
 import weakref
+from contextlib import closing
 
 import pytest
 from echo_carriers import Carrier, EchoRequest, echo_pb2_grpc
@@ -16,6 +18,7 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 from support.sim.port_clients import CLIENTS, DENIED, PASSWORD, RETRY, SERVED
 
+from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.signatures import AccessKeySignatures
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
@@ -235,6 +238,7 @@ async def test_a_user_far_above_its_share_cannot_fill_another_socket(broker):
 async def test_deliveries_wait_while_their_user_has_no_room(broker, size):
     ann, bob = await broker.session("ann"), await broker.session("bob")
     publish_to_ann, publish_to_bob = await ann.subscribe("a", size), await bob.subscribe("b", size)
+    broker.context.pools["delivery_spool"].add("ann", 1 << 40)
     broker.buffers.add("ann", 2 * broker.buffers.share_bytes - 15 * size)
     bob.send(publish_to_ann + publish_to_bob)
     await asyncio.sleep(5)
@@ -271,6 +275,89 @@ async def test_a_busy_consumer_keeps_its_deliveries_and_does_not_stop_small_ones
     await broker.until(lambda: b"payload" in busy.received)
     await asyncio.sleep(1)
     assert busy.is_closed == stalls_input
+
+
+async def stall_on_spool(broker):
+    """Return a consumer that is stuck in a message whose rest is in the spool, and the path of that file."""
+    busy, bob = await broker.session("ann"), await broker.session("bob")
+    message = await busy.subscribe("a", 900_000)
+    broker.buffers.add("ann", broker.buffers.share_bytes)
+    busy.transport.pause_reading()
+    bob.send(message)
+    await asyncio.sleep(1)
+    return busy, f"{broker.context.config.data.dir}/spool/{broker.port}/0"
+
+
+@clause(("amqp", "mqtt"))
+async def test_any_number_of_stalled_consumers_hold_little_and_do_not_stop_a_reading_one(broker):
+    pools, bob = broker.context.pools, await broker.session("bob")
+    broker.buffers.bytes_max = pools["mqtt_deliveries"].bytes_max = pools["amqp_channels"].bytes_max = 1_000_000
+    *stalled, reading = clients = [await broker.session("ann") for _ in range(7)]
+    for name, client in zip("abcdefg", clients, strict=True):
+        message = await client.subscribe(name, 700_000)
+        if client is not reading:
+            client.transport.pause_reading()
+        bob.send(b"".join(message.replace(b"payload", b"<end %d>" % number) for number in range(3)))
+    await broker.until(lambda: b"<end 2>" in reading.received)
+    await asyncio.sleep(5)
+    assert sum(map(unsent_bytes, stalled)) <= broker.buffers.used_bytes < 1_500_000
+    assert (pools["mqtt_deliveries"].used_bytes, pools["amqp_channels"].used_bytes < 100_000) == (0, True)
+    for client in stalled:
+        client.transport.resume_reading()
+    await broker.until(lambda: all(len(client.received) == len(reading.received) for client in stalled))
+    assert {tuple(re.findall(rb"<end (.)>", client.received)) for client in clients} == {(b"0", b"1", b"2")}
+    await broker.until(lambda: not broker.buffers.used_bytes and not pools["delivery_spool"].used_bytes)
+
+
+@pytest.mark.parametrize("ending", ["reset", "revoked", "damaged"])
+@clause(("amqp", "mqtt"))
+async def test_spooled_output_is_sent_intact_or_not_at_all_and_then_deleted(broker, ending):
+    (busy, path), filesystem = await stall_on_spool(broker), broker.context.filesystem
+    assert filesystem.exists(path)
+    if ending == "reset":
+        busy.transport.abort()
+    elif ending == "revoked":
+        broker.apply(RemoveUserRecord(name="ann"))
+        await asyncio.sleep(6)
+    else:
+        with closing(filesystem.open(path)) as file:
+            file.write_at(5, b"damage")
+    busy.transport.resume_reading()
+    await broker.until(lambda: busy.is_closed and not filesystem.exists(path))
+    assert (b"payload" in busy.received, b"damage" in busy.received) == (ending == "revoked", False)
+    assert not broker.context.pools["delivery_spool"].used_bytes
+
+
+@pytest.mark.parametrize("recovers", [False, True])
+@clause(("amqp", "mqtt"))
+async def test_output_stays_in_memory_while_the_spool_fails(broker, monkeypatch, recovers):
+    with monkeypatch.context() as patch:
+        patch.setattr(Spool, "_write", raising(OSError))
+        busy, path = await stall_on_spool(broker)
+    assert broker.buffers.used_bytes > broker.buffers.share_bytes + 500_000
+    if recovers:
+        await broker.until(lambda: broker.context.filesystem.exists(path), 15)
+    busy.transport.resume_reading()
+    await broker.until(lambda: b"payload" in busy.received)
+
+
+@clause(("amqp", "mqtt"))
+async def test_deliveries_wait_for_a_slow_spool(broker, monkeypatch):
+    write, may_write = Spool.write, asyncio.Event()
+
+    async def write_later(*arguments):
+        await may_write.wait()
+        return await write(*arguments)
+
+    monkeypatch.setattr(Spool, "write", write_later)
+    monkeypatch.setattr("logcluster.api.connections.spool.PENDING_BYTES_MAX", 500_000)
+    await stall_on_spool(broker)
+    large, small = await broker.session("ann"), await broker.session("ann")
+    small.send(await large.subscribe("b", 20_000) + await small.subscribe("c"))
+    await asyncio.sleep(1)
+    assert (b"payload" in large.received, b"payload" in small.received) == (False, True)
+    may_write.set()
+    await broker.until(lambda: b"payload" in large.received, 0.3)
 
 
 @clause(("amqp",))

@@ -262,6 +262,7 @@ async def test_messages_wait_in_their_queue_while_there_is_no_memory_to_send_the
     assert await ann.is_stored("", 70_000, "amq.fanout")
     returned, give_back = [], DurableHolder.give_back
     scene.patch(DurableHolder, "give_back", lambda *arguments: returned.append(give_back(*arguments)))
+    scene.pool("delivery_spool").add("ann", 1 << 40)
     buffers.add("ann", buffers.bytes_max)
     ann.send(Basic.Consume(queue=pushed, no_ack=True), Basic.Get(queue=fetched, no_ack=True))
     await scene.world.sleep_ms(1_000)
@@ -374,3 +375,18 @@ async def test_queues_with_a_topic_count_towards_the_users_replicas(scene):
     await bob.declare("c")
     await bob.call(Queue.DeleteOk, Queue.Delete(queue="a"))
     await scene.ask("create", "jobs", {}, {}, caller=ANN)
+
+
+@with_pools(amqp_channels=4_000_000)
+async def test_a_stalled_consumer_returns_its_unsent_messages_before_the_share_is_taken(scene):
+    ann, pool = await scene.connect("ann"), scene.pool("amqp_channels")
+    await ann.declare("jobs", exclusive=True)
+    for number in range(9):
+        assert await ann.is_stored("jobs", 300_000, message_id=str(number))
+    ann.transport.pause_reading()
+    ann.send(Basic.Consume(queue="jobs", no_ack=True))
+    await scene.wait(lambda: pool.used_bytes > 1_000_000)
+    await scene.wait(lambda: pool.used_bytes < 100_000)
+    ann.transport.resume_reading()
+    await scene.world.sleep_ms(1_000)
+    assert "".join(one.properties.message_id for one in ann.arrived(ContentHeader)) == "012345678"

@@ -172,7 +172,7 @@ async def test_stalled_clients_hold_only_their_share_and_lose_nothing(cluster):
     cached = [e for n in range(20) for chunk in cluster.session(f"stalled-{n}").inbox._chunks for e in chunk.entries]
     pool = cluster.pools["mqtt_deliveries"]
     assert sum(map(len, queued + cached)) <= pool.held_by("alice") * 1.05
-    assert pool.held_by("alice") < 4 * pool.share_bytes - 14 * 20_000, "the overdraft leaves room for smaller messages"
+    assert pool.held_by("alice") < 1.2 * pool.share_bytes
     assert cluster.pools.refusals["pools.mqtt_deliveries_bytes_max"]
     await other.publish("small", *[bytes(500)] * 5)
     await own.wait_for(5)
@@ -181,6 +181,48 @@ async def test_stalled_clients_hold_only_their_share_and_lose_nothing(cluster):
         device.call(device.on_outgoing)
     await cluster.wait(lambda: all(device.payloads == payloads for device in stalled))
     await cluster.wait(lambda: not cluster.pools["mqtt_deliveries"].used_bytes)
+
+
+@with_users({"deliveries": 400_000})
+async def test_unacknowledged_messages_hold_no_memory_that_a_working_client_needs(cluster):
+    *silent, working = devices = [await cluster.connect(str(number)) for number in range(12)]
+    for device in devices:
+        await device.subscribe("t")
+        device.acknowledges = device is working
+    await working.publish("t", *[bytes(60_000)] * 8)
+    await working.wait_for(8)
+    await cluster.world.sleep_ms(5_000)
+    assert ({len(one.packets) for one in silent}, cluster.pools["mqtt_deliveries"].used_bytes) == ({5}, 0)
+
+
+@with_users(queued_messages_max=3)
+async def test_a_session_that_waits_for_memory_drops_nothing(cluster):
+    device, pool = await cluster.connect("device"), cluster.pools["mqtt_deliveries"]
+    await device.subscribe("t")
+    pool.add("alice", pool.bytes_max)
+    for _ in range(8):
+        await device.publish("t", bytes(2_000))
+        await cluster.world.sleep_ms(100)
+    assert not device.packets
+    pool.add("alice", -pool.bytes_max)
+    await device.wait_for(8)
+
+
+@with_users({"windows": 1_024}, queued_messages_max=60)
+async def test_a_reduced_window_lifts_the_queue_limit_only_while_the_client_acknowledges(cluster):
+    cluster.pools["mqtt_windows"].add("alice", 1_024)
+    device, dropped = await cluster.connect("device"), cluster.shards()[0].sessions.host.dropped
+    await device.subscribe("t")
+    device.acknowledges = False
+    await device.publish("t", *[bytes(100)] * 50)
+    await device.wait_for(20)
+    device.call(device.session.acknowledge, 1)
+    await device.wait_for(21)
+    await device.publish("t", *[bytes(100)] * 50)
+    await cluster.world.sleep_ms(32_000)
+    assert (len(device.packets), dropped) == (21, {})
+    await device.publish("t", b"")
+    await cluster.wait(lambda: dropped)
 
 
 @with_users()

@@ -321,6 +321,9 @@ class AmqpConnection(ClientConnection):
     def on_check(self) -> None:
         if (context := self._open) is not None and not self._is_ending:
             context.gate.check()
+            if context.held_bytes and self.socket.is_full:
+                for channel in list(self._channels.values()):
+                    channel.commands.consumers.check()
             had, self._had_virtual_host = self._had_virtual_host, context.session.has_virtual_host
             if had and not self._had_virtual_host:
                 self.force_close(f"vhost '{context.session.virtual_host}' is deleted")

@@ -41,6 +41,7 @@ class _Subscription:
     Attributes:
         held: deliveries that wait for the socket or for a turn. Giving them back would change their order.
         refused_bytes: the size of a delivery that was given back for lack of memory, until there is room for it.
+        is_idle: it has received nothing since the last `check`.
     """
 
     consumer: Consumer
@@ -51,7 +52,7 @@ class _Subscription:
         self.tag = tag
         self.prefix = methods.deliver_prefix(tag)
         self.held: deque[Delivered] = deque()
-        self.is_cancelled = False
+        self.is_cancelled = self.is_idle = False
         self.refused_bytes = 0
         self._owner = owner
 
@@ -205,6 +206,7 @@ class Consumers:
         one.window.received(len(deliveries), size_bytes)
         if self._passed_over:
             self._end_turn(one)
+        one.is_idle = False
         one.held.extend(deliveries)
         context.held_bytes += size_bytes
         self._deliveries.held_bytes += size_bytes
@@ -213,6 +215,15 @@ class Consumers:
             one.refused_bytes = _size_bytes([one.held[0]])
             self._give_back(one)
         self.refill_soon()
+
+    def check(self) -> None:
+        """Give back what waits for a full socket if the user's other consumers need the memory."""
+        for one in list(self._by_tag.values()):
+            # Deliveries that are still on their way would overtake the returned ones.
+            was_idle, one.is_idle = one.is_idle, True
+            if one.held and was_idle and self._deliveries.is_crowded:
+                self._give_back(one)
+                self._deliveries.recount()
 
     def _holds_too_much(self, one: _Subscription) -> bool:
         self._deliveries.recount()

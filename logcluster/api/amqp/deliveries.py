@@ -95,6 +95,11 @@ class Deliveries:
                 self._context.report(pool.limit)
         self.prefetch.restriction = restriction
 
+    @property
+    def is_crowded(self) -> bool:
+        """Whether the user holds more than half of its share."""
+        return not self._pool.has_headroom(self._user, self._pool.share_bytes // 2)
+
     def _has_headroom(self, divisor: int) -> bool:
         return self._pool.has_headroom(self._user, self._pool.bytes_max // divisor)
 

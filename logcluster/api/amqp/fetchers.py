@@ -31,12 +31,12 @@ class Fetchers:
     async def get(self, name: str, *, is_no_ack: bool) -> None:
         """Send the next message of a queue, or `basic.get-empty`."""
         context = self._context
-        while not await self._try_get(name, is_no_ack):
-            while not (self._is_closed or context.is_ending or context.may_deliver(0, is_awaited=True)):
+        while size_bytes := await self._try_get(name, is_no_ack):
+            while not (self._is_closed or context.is_ending or context.may_deliver(size_bytes, may_queue=True)):
                 await context.listener.clock.sleep_ms(MEMORY_POLL_MS)
 
-    async def _try_get(self, name: str, is_no_ack: bool) -> bool:
-        """Return False if the user has no memory for the response."""
+    async def _try_get(self, name: str, is_no_ack: bool) -> int:
+        """Return the size of the response if the user has no memory for it, or else 0."""
         context, number = self._context, self._number
         if wait_ms := context.session.delivered(0):
             await context.listener.clock.sleep_ms(wait_ms)
@@ -44,19 +44,19 @@ class Fetchers:
             await context.link.unclogged()
             queue = await context.session.readable_queue(name)
             if self._is_closed or context.is_ending:
-                return True
+                return 0
             self._deliveries.check_room()
             fetcher, source = self._fetcher(queue)
             delivered, ready_count = await fetcher.get()
         if self._is_closed or context.link.is_muted:  # closing the fetcher requeues the message
-            return True
+            return 0
         if delivered is None:
             context.link.send(methods.encode(number, methods.Basic.GetEmpty))
-            return True
-        if not context.may_deliver(1, is_awaited=True):
-            fetcher.give_back([delivered])
-            return False
+            return 0
         exchange, key, properties, body = source.content(delivered)
+        if not context.may_deliver(size_bytes := len(properties) + len(body), may_queue=True):
+            fetcher.give_back([delivered])
+            return size_bytes
         method = methods.encode(
             number,
             methods.Basic.GetOk,
@@ -68,8 +68,8 @@ class Fetchers:
         )
         context.link.send(method + content_frames(number, properties, body, context.frame_bytes_max))
         self._deliveries.sent(source, [delivered], is_no_ack=is_no_ack)
-        context.session.delivered(len(properties) + len(body))
-        return True
+        context.session.delivered(size_bytes)
+        return 0
 
     def _fetcher(self, queue: NamedQueue) -> tuple[Fetcher, Source]:
         found = self._by_queue.pop(queue.id, None)

@@ -9,7 +9,6 @@ from typing import Final
 from logcluster.api.connections.socket import NARROW_BYTES, ClientSocket
 from logcluster.core.amqp.frames import HEARTBEAT_FRAME
 from logcluster.model.limits import KIB, MIB
-from logcluster.rpc.lane.connection import write_parts
 
 FLUSH_BYTES: Final = 256 * KIB
 """So much output is written without waiting for the end of the turn, so that a full socket is noticed."""
@@ -83,8 +82,8 @@ class Link(ClientSocket):
 
     def _write(self) -> None:
         out, self._out, self._out_bytes = self._out, [], 0
-        if out and not self.transport.is_closing():
-            write_parts(self.transport, out)
+        if out:
+            self.transmit(out)
 
     def set_writable(self) -> None:
         super().set_writable()

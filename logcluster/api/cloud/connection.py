@@ -182,7 +182,7 @@ class CloudConnection(ClientConnection):
     def _write(self, response: Response, request: Request) -> None:
         if not self.socket.transport.is_closing():
             head = self.listener.head_of(response, is_last=self._is_last)
-            self.socket.transport.write(head if request.method == "HEAD" else head + response.body)
+            self.socket.transmit([head if request.method == "HEAD" else head + response.body])
 
     def _pause(self, wait_ms: int) -> None:
         self._stage, self.deadline_ms = "paused", None

@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from enum import Enum, auto
+from functools import partial
 from typing import Final, cast
 
+from logcluster.api.connections.backlog import SpooledBacklog
 from logcluster.api.connections.listener import ClientListener
 from logcluster.api.connections.socket import ClientSocket, peer_of
 from logcluster.broker.authentication.logins import Login
@@ -148,7 +150,7 @@ class ClientConnection(LaneProtocol, ABC):
         return self.listener.space
 
     def pause_writing(self) -> None:
-        self.socket.is_full = True
+        self.socket.is_paused = self.socket.is_full = True
         if self.user is not None:
             # Not all output can wait for `has_room`, and a burst of it must not wait for the next check.
             buffers = self.listener.buffers
@@ -157,15 +159,24 @@ class ClientConnection(LaneProtocol, ABC):
             self.account()
 
     def resume_writing(self) -> None:
+        self.socket.is_paused, self._sampled_bytes = False, 0
+        if self.socket.backlog is None:
+            self._on_drained()
+        else:
+            self.socket.backlog.wake()
+
+    def _on_drained(self) -> None:
         self.socket.set_writable()
         if self.user is not None:
-            self._sampled_bytes = 0
-            self._count(0)
+            self.account()
         self.on_writable()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_lost = True
         self.socket.set_writable()
+        self.socket.open_backlog = None
+        if self.socket.backlog is not None:
+            self.socket.backlog.wake()
         self.on_lost()
 
     # Identity
@@ -225,33 +236,45 @@ class ClientConnection(LaneProtocol, ABC):
         self.listener.wait_for_room(self, self.user)
         return False
 
-    def may_deliver(self, size_bytes: int, *, is_awaited: bool = False) -> bool:
+    def may_deliver(self, size_bytes: int, *, may_queue: bool = False) -> bool:
         """Return whether a delivery may be written. If not, `on_writable` follows.
 
         This bounds the memory of deliveries, so the connection is not closed for them. While the user is short of
-        memory, smaller ones still go to the sockets that are being read.
+        memory, what a socket does not take at once goes to the spool.
 
         Args:
             size_bytes: 0 if no message would be written.
-            is_awaited: it is a response, which may follow a full buffer.
+            may_queue: it may follow a full buffer, because something else limits such deliveries.
         """
         listener, socket, user = self.listener, self.socket, self.user
-        if user is not None and (listener.buffers.used_bytes or socket.unsent_bytes()):
+        if socket.is_full and not may_queue:
+            return False
+        if user is not None and (listener.buffers.used_bytes or socket.memory_bytes()):
             self.account()
             if not listener.has_room(user):
-                socket.set_narrow(True, listener.rules.write_buffer_bytes)
-                if max(size_bytes, 1) > listener.buffers.overdraft_bytes(user, shares=2):
+                self._set_narrow(user, True)
+                if not listener.may_overdraw(user, size_bytes):
                     listener.wait_for_room(self, user)
                     return False
-        if socket.is_full and not is_awaited:
-            return False
         if size_bytes:
             self._delivery_samples = 2  # the next sample may precede the write
         return True
 
+    def _set_narrow(self, user: str, is_narrow: bool) -> None:
+        listener, socket = self.listener, self.socket
+        if is_narrow == socket.is_narrow or self.is_lost or socket.backlog is not None:
+            return
+        socket.set_narrow(is_narrow, listener.rules.write_buffer_bytes)
+        socket.open_backlog = None
+        if is_narrow and (spool := listener.services.spool) is not None:
+            socket.open_backlog = partial(
+                SpooledBacklog, socket, spool, user,
+                scope=listener.scope, on_progress=self.account, on_drained=self._on_drained,
+            )  # fmt: skip
+
     def account(self) -> None:
         """Count the memory now. Without a `user`, call this after every read; it may evict the connection."""
-        self._count(self.socket.unsent_bytes() + (self.input_bytes() if self.user is None else 0))
+        self._count(self.socket.memory_bytes() + (self.input_bytes() if self.user is None else 0))
 
     def _count(self, size_bytes: int) -> None:
         if self._is_counting and size_bytes != (before := self._counted_bytes):
@@ -266,11 +289,13 @@ class ClientConnection(LaneProtocol, ABC):
         before, unsent_bytes = self._sampled_bytes, self.socket.unsent_bytes()
         size_bytes = self._sampled_bytes = unsent_bytes + self.input_bytes()
         is_stalled = size_bytes > UNCOUNTED_BYTES_MAX and abs(size_bytes - before) * STALL_CHECKS_MAX < before
-        self._count(size_bytes if is_stalled else unsent_bytes)
+        self._count(self.socket.memory_bytes() + (size_bytes - unsent_bytes if is_stalled else 0))
+        if self.socket.backlog is not None:
+            self.socket.backlog.wake()  # the spool may have room again
         self._clogged_ms = self._clogged_ms + self._sample_ms if self.socket.is_clogged and size_bytes >= before else 0
         self._sample_ms = 0
         if self._delivery_samples or self.socket.is_narrow:
-            self.socket.set_narrow(not self.listener.has_room(user), self.listener.rules.write_buffer_bytes)
+            self._set_narrow(user, not self.listener.has_room(user))
             if not unsent_bytes:
                 self._delivery_samples = max(0, self._delivery_samples - 1)
             if self.socket.is_narrow and not self.socket.is_full:

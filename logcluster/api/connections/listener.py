@@ -13,6 +13,7 @@ from operator import methodcaller
 from typing import Final, NamedTuple, Protocol
 
 from logcluster.api.connections.slots import Slots
+from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.logins import ClientLogins
 from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.quotas import Quotas
@@ -61,6 +62,7 @@ class NodeServices:
     quotas: Quotas
     pools: Pools
     logins: ClientLogins | None = None
+    spool: Spool | None = None
     certificates: Certificates = field(default_factory=Certificates)
     budget: RequestBudget = field(default_factory=RequestBudget)
     turns: LoopBudget = field(default_factory=LoopBudget)
@@ -128,6 +130,8 @@ class ClientListener(ABC):
     async def start(self, host: str, port: int, *, is_external: bool = False) -> int:
         """Bind a port and return its number. Raises `OSError`."""
         accept, services = partial(self._accept, self, is_external=is_external), self.services
+        if services.spool is not None and not self._ports:
+            services.spool.clear()
         self._ports.append(await services.network.listen(accept, host, port, ssl_context=services.ssl_context))
         return self._ports[-1].port
 
@@ -146,6 +150,8 @@ class ClientListener(ABC):
             await self.clock.sleep_ms(POLL_MS)
         self.close_connections()
         await self.scope.close()
+        if self.services.spool is not None and self._ports:
+            self.services.spool.clear()
 
     def close_connections(self) -> None:
         for connection in self:
@@ -183,8 +189,18 @@ class ClientListener(ABC):
         """Whether output of any size may be written. Busy consumers must leave a part of their user's share free."""
         return self.buffers.has_headroom(user, self.buffers.share_bytes // 4 if self.rules.pushes else 1)
 
+    def may_overdraw(self, user: str, size_bytes: int) -> bool:
+        """Whether a user without room may get a delivery. If it cannot be spooled, it may stay in memory for long."""
+        if (spool := self._spool_for(user)) is not None:
+            return spool.keeps_up(user, size_bytes)
+        return max(size_bytes, 1) <= self.buffers.overdraft_bytes(user)
+
+    def _spool_for(self, user: str) -> Spool | None:
+        spool = self.services.spool
+        return spool if spool is not None and spool.has_room(user) else None
+
     def wait_for_room(self, connection: Connection, user: str) -> None:
-        """Call `on_writable` when the user `has_room` again."""
+        """Call `on_writable` when output of any size may be written again."""
         if not self._waiting:
             asyncio.get_running_loop().call_soon(self._wake_waiting)
         if not self._waiting[user]:
@@ -197,7 +213,7 @@ class ClientListener(ABC):
         for user, waiting in list(self._waiting.items()):
             if not waiting:
                 del self._waiting[user]
-            elif self.has_room(user):
+            elif self.has_room(user) or ((spool := self._spool_for(user)) is not None and spool.keeps_up(user)):
                 loop.call_soon(waiting.popitem(last=False)[0].on_writable)
                 delay_ms = 0
         if self._waiting:

@@ -3,43 +3,96 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 
 from logcluster.broker.authentication.identity import Peer
 from logcluster.model.limits import KIB
 from logcluster.rpc.callers import host_of
-from logcluster.rpc.lane.network import prepare_transport
+from logcluster.rpc.lane.connection import write_parts
+from logcluster.rpc.lane.network import prepare_transport, transport_below_tls
 
 NARROW_BYTES: Final = 8 * KIB
+
+
+class Backlog(Protocol):
+    """Output that waits behind a full transport. It calls `ClientSocket.fill`, and finally `end_backlog`."""
+
+    @property
+    def memory_bytes(self) -> int: ...
+    @property
+    def spooled_bytes(self) -> int: ...
+    def append(self, data: memoryview) -> None: ...
+    def wake(self) -> None: ...
 
 
 class ClientSocket:
     """A protocol that batches its output extends this class.
 
     Attributes:
-        is_full: the transport's buffer is full, so deliveries must wait.
+        is_paused: the transport's buffer is full.
+        is_full: it is paused or has a backlog, so deliveries must wait.
         is_clogged: responses have piled up behind a full buffer, so input must wait too. Until then it is served,
             because a blocking client may not read before it has finished writing.
-        is_narrow: memory is short, so the socket is full or clogged after `NARROW_BYTES`.
+        is_narrow: memory is short, so the socket is full or clogged within `NARROW_BYTES`.
+        open_backlog: while it is set, output that the transport cannot send goes to a backlog.
         is_shut: the output has ended.
     """
 
-    __slots__ = ("_piled_bytes", "is_clogged", "is_full", "is_narrow", "is_reading", "is_shut", "transport")
+    __slots__ = (
+        "_below_tls", "_lingers", "_piled_bytes", "backlog", "is_clogged", "is_full", "is_narrow", "is_paused",
+        "is_reading", "is_shut", "open_backlog", "transport",
+    )  # fmt: skip
 
     def __init__(self, transport: asyncio.Transport, write_buffer_bytes: int) -> None:
         prepare_transport(transport)
         transport.set_write_buffer_limits(high=write_buffer_bytes)
         self.transport = transport
         self.is_reading = True
-        self.is_full = self.is_clogged = self.is_narrow = self.is_shut = False
+        self.is_paused = self.is_full = self.is_clogged = self.is_narrow = self.is_shut = self._lingers = False
+        self.backlog: Backlog | None = None
+        self.open_backlog: Callable[[], Backlog] | None = None
+        self._below_tls = transport_below_tls(transport)
         self._piled_bytes = 0
 
-    def unsent_bytes(self) -> int:
+    def memory_bytes(self) -> int:
+        """Return the size of the unsent output in memory."""
+        size_bytes = 0 if self.backlog is None else self.backlog.memory_bytes
         try:
-            return self.transport.get_write_buffer_size()
+            if self._below_tls is not None:
+                size_bytes += self._below_tls.get_write_buffer_size()
+            return size_bytes + self.transport.get_write_buffer_size()
         except AttributeError:  # asyncio's TLS transport raises it once it is closed
-            return 0
+            return size_bytes
+
+    def unsent_bytes(self) -> int:
+        return self.memory_bytes() + (0 if self.backlog is None else self.backlog.spooled_bytes)
+
+    def transmit(self, parts: Iterable[bytes]) -> None:
+        """Write bytes after all earlier ones."""
+        if self.transport.is_closing():
+            return
+        if self.backlog is not None:
+            self.backlog.append(memoryview(b"".join(parts)))
+        elif (open_backlog := self.open_backlog) is None:
+            write_parts(self.transport, parts)
+        elif (end := self.fill(data := memoryview(b"".join(parts)))) < len(data):
+            self.backlog = open_backlog()
+            self.backlog.append(data[end:])
+
+    def fill(self, data: memoryview) -> int:
+        """Write until the transport is full, and return how many bytes it took."""
+        end = 0
+        while end < len(data) and not (self.is_paused or self.transport.is_closing()):
+            self.transport.write(bytes(data[end : end + NARROW_BYTES]))  # a view would keep all of `data` alive
+            end += NARROW_BYTES
+        return min(end, len(data))
+
+    def end_backlog(self) -> None:
+        self.backlog = None
+        if self.is_shut:
+            self._end_output()
 
     def pile(self, size_bytes: int, clogged_bytes: int) -> None:
         """Count a response that is written although the buffer is full."""
@@ -49,7 +102,9 @@ class ClientSocket:
     def set_narrow(self, is_narrow: bool, write_buffer_bytes: int) -> None:
         if is_narrow != self.is_narrow and not self.transport.is_closing():
             self.is_narrow = is_narrow
-            self.transport.set_write_buffer_limits(high=NARROW_BYTES if is_narrow else write_buffer_bytes)
+            self.transport.set_write_buffer_limits(high=NARROW_BYTES // 4 if is_narrow else write_buffer_bytes)
+            if self._below_tls is not None and not self._below_tls.is_closing():
+                self._below_tls.set_write_buffer_limits(high=NARROW_BYTES // 4 if is_narrow else None)
 
     def set_writable(self) -> None:
         self.is_full, self.is_clogged, self._piled_bytes = False, False, 0
@@ -70,11 +125,15 @@ class ClientSocket:
             lingers: leave the socket open until the client closes it. Closing a socket that has unread input resets
                 the connection, and the client could miss the last response.
         """
-        self.is_shut = True
+        self.is_shut, self._lingers = True, lingers
+        self.set_reading(True)
+        if self.backlog is None:
+            self._end_output()
+
+    def _end_output(self) -> None:
         if self.transport.is_closing():
             return
-        self.set_reading(True)
-        if lingers and self.transport.can_write_eof():
+        if self._lingers and self.transport.can_write_eof():
             with suppress(OSError):  # the client has reset the connection
                 self.transport.write_eof()
                 return

@@ -143,6 +143,9 @@ class MqttConnection(ClientConnection):
             return cost + self._wind_up()
         if link.out:
             cost += link.flush()
+        if self._conversation is not None and (link.is_full or self._conversation.is_paused):
+            self.account()
+            self._conversation.regulate()
         if not link.is_reading:
             self._regulate()
         if began_ns is not None and self.login is not None and self._pause is None:
@@ -167,11 +170,7 @@ class MqttConnection(ClientConnection):
                 cost += conversation.read(intake)
             if intake.lease is not None or intake.needed_bytes > UNRESERVED_BYTES_MAX:
                 self._reserve(conversation)
-            if (
-                conversation.has_outgoing
-                and not self._has_ended_input
-                and self.may_deliver(conversation.next_size_bytes())
-            ):
+            if conversation.has_outgoing and not self._has_ended_input:
                 cost += conversation.deliver()
         if link.websocket is not None and link.websocket.can_decode and intake.has_room:
             self.wake()

@@ -27,7 +27,7 @@ from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX, TOPIC_LIMIT
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
-from logcluster.model.limits import KIB
+from logcluster.model.limits import KIB, MIB
 
 HELD_BYTES_MAX: Final = 64 * KIB
 HELD_OVERHEAD_BYTES: Final = 48
@@ -36,6 +36,10 @@ RUNS_MAX: Final = 1_024
 TAKE_BYTES: Final = 16 * KIB
 OUTPUT_BYTES_MAX: Final = 64 * KIB
 """Of deliveries in one turn. The last one may exceed it."""
+PAUSE_BYTES: Final = 256 * KIB
+"""With this much unsent output, the shards are asked to send nothing more."""
+UNSENT_BYTES_MAX: Final = 8 * MIB
+"""What they have already sent is still written up to this, because only written output can be spooled."""
 PUBLISH_COST: Final = 20
 PACKET_COST: Final = 6
 TASK_COST: Final = 200
@@ -50,6 +54,8 @@ class Host(Served, Protocol):
     """The connection, as its conversation sees it."""
 
     def wake(self) -> None: ...
+
+    def may_deliver(self, size_bytes: int, *, may_queue: bool = False) -> bool: ...
 
     def end(self, error: MqttError | None) -> None:
         """Close the connection. This calls `Conversation.stop`."""
@@ -74,12 +80,13 @@ class Conversation:
         held: whole packets that wait for their turn.
         has_outgoing: the session may have something to send.
         is_listening: False after DISCONNECT has arrived, or after `stop`.
+        is_paused: the session has been told that the client does not read.
     """
 
     __slots__ = (
         "_aliases", "_caller", "_context", "_expiry_s", "_held_bytes", "_host", "_is_acking", "_is_exactly_once",
         "_is_subscribing", "_link", "_publishes_will", "_session", "_terms", "_timer", "_unacknowledged",
-        "has_outgoing", "held", "is_listening", "runs",
+        "has_outgoing", "held", "is_listening", "is_paused", "runs",
     )  # fmt: skip
 
     def __init__(
@@ -94,7 +101,7 @@ class Conversation:
         self.runs: list[_Run] = []
         self.held: deque[bytes] | None = None
         self.has_outgoing = self.is_listening = self._is_acking = self._publishes_will = True
-        self._is_exactly_once = self._is_subscribing = False
+        self.is_paused = self._is_exactly_once = self._is_subscribing = False
         self._held_bytes = self._unacknowledged = 0
         self._aliases: dict[int, bytes] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -339,19 +346,29 @@ class Conversation:
 
     # Output
 
-    def next_size_bytes(self) -> int:
-        return self._session.next_size_bytes()
+    def regulate(self) -> None:
+        """Pause the session while the client is far behind, and resume it once the socket has room."""
+        link = self._link
+        if (is_paused := link.is_full and (self.is_paused or link.unsent_bytes() >= PAUSE_BYTES)) != self.is_paused:
+            self.is_paused = is_paused
+            self._session.set_paused(is_paused)
 
     def deliver(self) -> int:
         """Send a share of what the session has, and return the cost."""
         # SUBACK precedes the subscription's messages if it can.
         if (self._is_subscribing and not self._session.delivers_early) or not self.is_listening:
             return 0
-        session, out, totals = self._session, self._link.out, self._context.totals
+        session, link, out, totals = self._session, self._link, self._link.out, self._context.totals
         version, size_max = self._terms.version, self._terms.send_bytes_max
         wall_ms = self._context.clock.now_ms() if version == V5 else 0
+        may_queue = link.is_full and link.unsent_bytes() < UNSENT_BYTES_MAX
         cost = size = 0
         while cost < SHARE_COST_MAX and size < OUTPUT_BYTES_MAX:
+            if (not size or link.is_narrow) and not self._host.may_deliver(
+                session.next_size_bytes(), may_queue=may_queue
+            ):
+                self.has_outgoing = True
+                return cost
             self.has_outgoing = False
             if not (taken := session.take(TAKE_BYTES)):
                 return cost
@@ -364,6 +381,7 @@ class Conversation:
                 size += len(packet)
                 if len(packet) <= size_max:
                     out.append(packet)
+                    link.delivery_bytes += len(packet)
                     totals.delivered += 1
                 else:
                     totals.oversized += 1

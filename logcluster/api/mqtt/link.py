@@ -14,14 +14,15 @@ WRITE_COST: Final = 40
 
 
 class Link(ClientSocket):
-    """`out` has the packets that `flush` will write."""
+    """`out` has the packets that `flush` will write. `delivery_bytes` of them do not count as responses."""
 
-    __slots__ = ("out", "websocket")
+    __slots__ = ("delivery_bytes", "out", "websocket")
 
     def __init__(self, transport: asyncio.Transport, write_buffer_bytes: int) -> None:
         super().__init__(transport, write_buffer_bytes)
         self.websocket: WebSocket | None = None
         self.out: list[bytes] = []
+        self.delivery_bytes = 0
 
     def flush(self) -> int:
         """Write the packets, and return the cost."""
@@ -29,15 +30,16 @@ class Link(ClientSocket):
         self.out.clear()
         if data:
             self.write(data if self.websocket is None else self.websocket.wrap(data))
+        self.delivery_bytes = 0
         return WRITE_COST + (len(data) >> 9)
 
     def write(self, data: bytes) -> None:
         """Write bytes as they are."""
-        if self.is_shut or self.transport.is_closing():
+        if self.is_shut:
             return
         if self.is_full:
-            self.pile(len(data), CLOGGED_BYTES)
-        self.transport.write(data)
+            self.pile(len(data) - self.delivery_bytes, CLOGGED_BYTES)
+        self.transmit((data,))
 
     def shut(self, *, lingers: bool) -> None:
         if not self.is_shut:

@@ -81,6 +81,11 @@ class SessionAttachment(Attachment):
             self.window.add(source, deliveries)
             self.notify()
 
+    def set_paused(self, is_paused: bool) -> None:
+        self.window.is_paused = is_paused
+        for attachment in (self, *self.members.values()):
+            attachment.link.want_report(attachment.handle)
+
     def notify(self) -> None:
         """Tell the receiver if there is something to send."""
         if self.receiver is not None and self.window.has_outgoing:
@@ -271,8 +276,8 @@ class Member(Attachment):
 
 
 def _report(attachment: Attachment, window: Window, source: Source) -> None:
-    report = window.report(source)
-    if any(report):
+    was_paused, report = source.is_paused, window.report(source)
+    if any(report) or was_paused:
         attachment.link.send(wire.Settle(attachment.handle, *report))
 
 

@@ -164,6 +164,9 @@ class Listeners:
         if session is not None and reader is not None and session.inbox is not None:
             if operation.direct_bytes:
                 reader.note_sent(operation.direct_bytes)
+            reader.unsent_bytes -= operation.sent_bytes
+            if operation.is_paused != reader.is_paused:
+                session.inbox.set_paused(reader, operation.is_paused)
             session.inbox.settle(reader, operation.received, operation.finished)
             if self._sessions.host.starved:
                 self.shard.wake_starved(1)

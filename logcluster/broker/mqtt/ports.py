@@ -87,11 +87,14 @@ class ClientSession(Protocol):
     async def unsubscribe(self, topic_filters: Sequence[bytes]) -> list[int]:
         """Return the reason code for each filter. Raises as `subscribe`."""
 
+    def set_paused(self, is_paused: bool) -> None:
+        """Keep further messages in their inboxes, or send them again. Those on their way still arrive."""
+
     def next_size_bytes(self) -> int:
         """Return the size of the next message for `take`, or 0."""
 
     def take(self, size_bytes_max: int) -> list[Outgoing]:
-        """Return the next packets to send, within the client's receive maximum. The last may exceed the size.
+        """Return the next packets to send, within the client's receive maximum. Only the first may exceed the size.
 
         Call it after `on_outgoing`, and until it returns nothing, whenever the socket has room.
         """

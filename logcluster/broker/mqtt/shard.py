@@ -65,6 +65,7 @@ class SessionShard:
             sessions=pools["mqtt_sessions"].account(),
             qos2=pools["mqtt_qos2"].account(),
             deliveries=pools["mqtt_deliveries"].account(),
+            windows=pools["mqtt_windows"].account(),
             queued=pools["mqtt_queued"].account(),
             has_shares=pools.has_shares,
             report=pools.report,
@@ -252,6 +253,7 @@ class SessionShard:
             self.sessions.set_gap(time_gap(clock))
             self.sessions.expire(clock.now_ms(), ITEMS_PER_TURN)
             self.dispatching.tick()
+            self._host.tick(clock.now_ms())
             self.wake_starved(len(self._host.starved))
             self._log_drops()
             deadline_ms = self.sessions.next_deadline_ms

@@ -333,6 +333,9 @@ class MqttSession:
 
     # Receiving
 
+    def set_paused(self, is_paused: bool) -> None:
+        self._attachment.set_paused(is_paused)
+
     def next_size_bytes(self) -> int:
         return self._attachment.window.next_size_bytes()
 

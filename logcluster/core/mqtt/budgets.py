@@ -28,12 +28,13 @@ class Budgets(NamedTuple):
     sessions: Account
     qos2: Account
     deliveries: Account
+    windows: Account
     queued: Account
     has_shares: Callable[[], bool]
     report: Callable[[str, str], None]
 
     def close(self) -> None:
-        for account in (self.sessions, self.qos2, self.deliveries, self.queued):
+        for account in (self.sessions, self.qos2, self.deliveries, self.windows, self.queued):
             account.close()
 
 

@@ -14,7 +14,7 @@ from logcluster.core.mqtt.cursors import Block, Cursors
 from logcluster.core.mqtt.inbox import DIRECT, Inbox
 from logcluster.core.mqtt.messages import Message, entry_qos, make_entry, open_entry
 from logcluster.core.mqtt.payloads import Payloads
-from logcluster.core.mqtt.readers import DIRECT_REPORT_BYTES, WINDOW_BYTES, Delivery, Reader, may_read_ahead
+from logcluster.core.mqtt.readers import REPORT_BYTES, WINDOW_BYTES, Delivery, Reader, may_read_ahead
 from logcluster.core.mqtt.session import Session, Target, merge
 from logcluster.core.mqtt.sessions import Sessions
 from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX
@@ -46,7 +46,7 @@ class Dispatcher:
         self._sessions = sessions
         self._cursors = cursors
         self._journal = sessions.host.journal
-        self._memory = sessions.host.budgets.deliveries
+        self._budgets = sessions.host.budgets
         self._touched: dict[Inbox, None] = {}
         self._direct: dict[Reader, list[Delivery]] = {}
         self._cost = 0
@@ -164,14 +164,16 @@ class Dispatcher:
         inbox, reader = session.inbox, session.reader
         if inbox is not None and reader in inbox.readers and not inbox.has_backlog:
             assert reader is not None
-            is_free = reader.direct_bytes % DIRECT_REPORT_BYTES + len(entry) < DIRECT_REPORT_BYTES
-            if reader.direct_bytes < WINDOW_BYTES and (
-                is_free or may_read_ahead(self._memory, reader.user, len(entry))
+            is_free = reader.direct_bytes % REPORT_BYTES + len(entry) < REPORT_BYTES
+            if (
+                reader.direct_bytes < WINDOW_BYTES
+                and not reader.is_paused
+                and (is_free or may_read_ahead(self._budgets.deliveries, reader.user, len(entry)))
             ):
                 reader.direct_bytes += len(entry)
                 reader.direct_count += 1
                 if not is_free:
-                    reader.charge(self._memory)
+                    reader.charge(self._budgets)
                 self._direct.setdefault(reader, []).append((DIRECT, False, entry))
                 return
         if session.record.owner is not None or (inbox is not None and inbox.readers):
@@ -183,7 +185,7 @@ class Dispatcher:
         if (
             inbox.size_bytes >= limits.queued_bytes_max
             or inbox.count - inbox.purged_count >= limits.queued_messages_max
-        ):
+        ) and not inbox.may_exceed_limits():
             self._cost += MATCH_BYTES
             is_by_size = inbox.size_bytes >= limits.queued_bytes_max
             inbox.note_dropped("mqtt.queued_bytes_max" if is_by_size else "mqtt.queued_messages_max")

@@ -33,6 +33,7 @@ from logcluster.core.mqtt.readers import (
     may_read_ahead,
 )
 from logcluster.core.mqtt.records import ChunkRecord, InboxRecord
+from logcluster.core.rights.pools import Account
 from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
 
@@ -45,6 +46,8 @@ CACHED_CHUNK_BYTES: Final = 250
 CACHED_ENTRY_BYTES: Final = 48
 RETURNED_BYTES: Final = 100
 EXPIRED_PER_CALL_MAX: Final = 2_000
+HELD_BACK_MS: Final = 30_000
+"""An inbox that a pool has slowed down counts as held back until it is empty, or has delivered nothing for so long."""
 
 _Turn: TypeAlias = tuple[Reader, list[Delivery], Allowance]
 _END: Final = attrgetter("end")
@@ -59,6 +62,8 @@ class InboxHost:
         on_due: asks for `Inbox.deliver` to be called soon.
         on_progress: asks for the inboxes in `unsaved` to be saved soon.
         starved: the inboxes whose next entry waits for memory. The shard calls `Inbox.deliver` again.
+        held_back: the inboxes that are behind because of a pool, with the time at which that excuse ends.
+        cached: the inboxes that have stored chunks in memory.
         expiring: when each inbox may next have an expired entry in the store.
         dropped: the messages that no client will receive, by cause.
         queued_count, queued_bytes: the totals of all inboxes.
@@ -72,15 +77,25 @@ class InboxHost:
     budgets: Budgets
     unsaved: dict[Inbox, None] = field(default_factory=dict)
     starved: dict[Inbox, None] = field(default_factory=dict)
+    held_back: dict[Inbox, int] = field(default_factory=dict)
+    cached: dict[Inbox, None] = field(default_factory=dict)
     expiring: dict[Inbox, int] = field(default_factory=dict)
     dropped: Counter[str] = field(default_factory=Counter)
     queued_count: int = 0
     queued_bytes: int = 0
     gap: range = NO_GAP
 
+    def tick(self, wall_ms: int) -> None:
+        """Take back what stalled readers no longer use."""
+        self.held_back = {one: end_ms for one, end_ms in self.held_back.items() if end_ms > wall_ms and one.has_backlog}
+        account = self.budgets.deliveries
+        for inbox in list(self.cached):
+            if not may_read_ahead(account, inbox.user, account.pool.bytes_max // 8):
+                inbox.evict()
+
     def discard(self) -> None:
         """Free the inboxes when the leadership has ended."""
-        self.unsaved, self.starved, self.expiring = {}, {}, {}
+        self.unsaved, self.starved, self.held_back, self.cached, self.expiring = {}, {}, {}, {}, {}
         self.budgets.close()
 
 
@@ -189,14 +204,17 @@ class Inbox:
         """Charge for a stored chunk that is in memory. The journal's own limits cover the others."""
         chunk.cached_bytes = CACHED_CHUNK_BYTES + CACHED_ENTRY_BYTES * len(chunk.entries) + sum(map(len, chunk.entries))
         self._cached_bytes += chunk.cached_bytes
+        self._host.cached[self] = None
         self._host.budgets.deliveries.add(self.user, chunk.cached_bytes)
 
     def _uncache(self, chunk: _Chunk) -> None:
         self._host.budgets.deliveries.add(self.user, -chunk.cached_bytes)
         self._cached_bytes -= chunk.cached_bytes
         chunk.cached_bytes = 0
+        if not self._cached_bytes:
+            self._host.cached.pop(self, None)
 
-    def _evict(self) -> None:
+    def evict(self) -> None:
         """Free the entries that can be read from the store again."""
         for chunk in self._chunks:
             if chunk.is_stored and chunk.entries:
@@ -269,7 +287,7 @@ class Inbox:
             return
         self._cache(chunk)
         if not may_read_ahead(self._host.budgets.deliveries, self.user):
-            self._evict()
+            self.evict()
 
     def _note_progress(self) -> None:
         if self not in self._host.unsaved:
@@ -279,13 +297,13 @@ class Inbox:
     def discard(self) -> bool:
         """Delete the inbox. Return True if it has chunks, which the caller must mark as garbage."""
         host = self._host
-        for inboxes in (host.unsaved, host.starved, host.expiring):
+        for inboxes in (host.unsaved, host.starved, host.held_back, host.expiring):
             inboxes.pop(self, None)
         self._purge = None
         self._charge(0, 0)
-        self._evict()
+        self.evict()
         for reader in self.readers:
-            reader.release(host.budgets.deliveries)
+            reader.release(host.budgets)
         host.queued_count -= self.count
         host.queued_bytes -= self.size_bytes
         for end in self._emptied:
@@ -295,6 +313,10 @@ class Inbox:
         self.readers.clear()
         self._chunks.clear()
         return self.count > 0
+
+    def may_exceed_limits(self) -> bool:
+        """Whether the backlog is the broker's doing rather than the client's, and there is disk space for more."""
+        return self in self._host.held_back and may_read_ahead(self._host.budgets.queued, self.user)
 
     def note_dropped(self, limit: str) -> None:
         """Count a message for which there was no room."""
@@ -311,12 +333,17 @@ class Inbox:
         if self.has_backlog:
             self._host.on_due(self)
 
+    def set_paused(self, reader: Reader, is_paused: bool) -> None:
+        reader.is_paused = is_paused
+        if self.has_backlog:
+            self._host.on_due(self)
+
     def detach(self, reader: Reader) -> None:
         """Take back a reader's entries. The caller ends the journal's operation."""
         if reader not in self.readers:
             return
         self.readers.remove(reader)
-        reader.release(self._host.budgets.deliveries)
+        reader.release(self._host.budgets)
         self._wanted_bytes = 0
         if self._releasing:
             self.save()
@@ -328,7 +355,7 @@ class Inbox:
             self._returned.sort(reverse=True)
             self._charge(self.size_bytes, len(self._returned))
         if not self.readers:
-            self._evict()
+            self.evict()
             shrink(self.unfinished)
             shrink(self.released)
         elif self._returned:
@@ -337,14 +364,18 @@ class Inbox:
     def deliver(self, wall_ms: int) -> None:
         """Give the readers what they have room for, in turns."""
         budgets, is_light = self._host.budgets, self.size_bytes < FREE_BYTES
-        turns: list[_Turn] = [(one, [], FULL if is_light else allowance(budgets, one)) for one in self.readers]
+        turns: list[_Turn] = [
+            (one, [], FULL if is_light else allowance(budgets, one)) for one in self.readers if not one.is_paused
+        ]
         self._fill(list(turns), wall_ms)
         for reader, deliveries, _ in turns:
             if deliveries:
                 reader.channel.deliver(reader.handle, deliveries)
-                reader.charge(budgets.deliveries)
+                reader.charge(budgets)
+                if self in self._host.held_back:
+                    self._host.held_back[self] = wall_ms + HELD_BACK_MS
         if self._cached_bytes and not may_read_ahead(budgets.deliveries, self.user):
-            self._evict()
+            self.evict()
 
     def _fill(self, ready: list[_Turn], wall_ms: int) -> None:
         index = expired_count = 0
@@ -354,7 +385,7 @@ class Inbox:
             if (
                 reader.count >= reader.window
                 or reader.size_bytes >= WINDOW_BYTES
-                or (allowed is not FULL and not self._is_allowed(sequence, reader, allowed))
+                or (allowed is not FULL and not self._is_allowed(sequence, reader, allowed, wall_ms))
             ):
                 del ready[index]
                 continue
@@ -373,17 +404,25 @@ class Inbox:
             first = self.readers.index(ready[index % len(ready)][0])
             self.readers = self.readers[first:] + self.readers[:first]
 
-    def _is_allowed(self, sequence: int, reader: Reader, allowed: Allowance) -> bool:
-        if reader.count >= allowed.window or reader.size_bytes >= allowed.size_bytes:
+    def _is_allowed(self, sequence: int, reader: Reader, allowed: Allowance, wall_ms: int) -> bool:
+        host = self._host
+        if reader.count >= allowed.window:
+            if reader.has_finished:  # otherwise a larger window would not have helped
+                self._hold_back(host.budgets.windows, reader, wall_ms)
+                reader.has_finished = False
             return False
         if (chunk := self._find(sequence)) is not None and chunk.entries:
             self._wanted_bytes = len(chunk.entries[sequence - chunk.first])
-        if self._wanted_bytes <= allowed.entry_bytes:
+        if reader.unsent_bytes < allowed.unsent_bytes and self._wanted_bytes <= allowed.entry_bytes:
             return True
-        if self not in self._host.starved:
-            self._host.starved[self] = None
-            self._host.budgets.report(self._host.budgets.deliveries.pool.limit, reader.user)
+        host.starved[self] = None
+        self._hold_back(host.budgets.deliveries, reader, wall_ms)
         return False
+
+    def _hold_back(self, account: Account, reader: Reader, wall_ms: int) -> None:
+        if self not in self._host.held_back:
+            self._host.budgets.report(account.pool.limit, reader.user)
+        self._host.held_back[self] = wall_ms + HELD_BACK_MS
 
     def _due(self) -> int | None:
         if self._returned:
@@ -408,7 +447,10 @@ class Inbox:
             self._finish(sequence, chunk, reader)
             self._note_progress()
             return None
-        return sequence, is_repeat, None if sequence in self.released else entry
+        if sequence in self.released:
+            return sequence, is_repeat, None
+        reader.unsent_bytes += len(entry)
+        return sequence, is_repeat, entry
 
     def _find(self, sequence: int) -> _Chunk | None:
         index = bisect_right(self._chunks, sequence, key=_END)
@@ -449,7 +491,7 @@ class Inbox:
             if chunk.unfinished_count and chunk.entries:
                 self._cache(chunk)
         if not may_read_ahead(self._host.budgets.deliveries, self.user):
-            self._evict()
+            self.evict()
 
     def settle(self, reader: Reader, received: Iterable[int], finished: Iterable[int]) -> None:
         """Handle a reader's PUBRECs and its finished entries. Numbers that it does not hold are ignored."""
@@ -466,8 +508,7 @@ class Inbox:
                     assert chunk is not None, "a chunk stays in memory while a reader holds one of its entries"
                 self._finish(sequence, chunk, reader)
         reader.has_finished |= chunk is not None
-        if reader.charged_bytes:
-            reader.charge(self._host.budgets.deliveries)
+        reader.charge(self._host.budgets)
         if self._releasing:
             self.save()
             self._host.journal.end()
@@ -518,7 +559,7 @@ class Inbox:
         if self._is_loading or self._purge is not None or self._host.expiring.pop(self, None) is None:
             return False
         self._purge = _Purge()
-        self._evict()
+        self.evict()
         return True
 
     @property

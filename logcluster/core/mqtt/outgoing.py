@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS
 from logcluster.core.mqtt.messages import entry_qos, is_expired, make_entry
-from logcluster.core.mqtt.readers import DIRECT_REPORT_BYTES, Delivery
+from logcluster.core.mqtt.readers import REPORT_BYTES, Delivery
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.probes import probe
 
@@ -30,11 +30,13 @@ class _Stage(IntEnum):
 
 
 class Report(NamedTuple):
-    """For a shard: the PUBRECs, the finished entries, and the size of the direct messages that were sent."""
+    """For a shard: the PUBRECs, the finished entries, and the sizes of the direct messages and entries sent."""
 
     received: list[int]
     finished: list[int]
     direct_bytes: int
+    sent_bytes: int
+    is_paused: bool
 
 
 class Source:
@@ -43,15 +45,17 @@ class Source:
     Attributes:
         subscription: the member's options if the inbox is that of a shared subscription.
         delivered_end: the shard has delivered the entries below this number on this link.
+        is_paused: as last reported.
     """
 
-    __slots__ = ("delivered_end", "direct_bytes", "finished", "on_report", "subscription")
+    __slots__ = ("delivered_end", "direct_bytes", "finished", "is_paused", "on_report", "sent_bytes", "subscription")
 
     def __init__(self, on_report: Callable[[], None], subscription: Subscription | None = None) -> None:
         self.on_report = on_report
         self.subscription = subscription
         self.finished: list[int] = []
-        self.direct_bytes = self.delivered_end = 0
+        self.direct_bytes = self.sent_bytes = self.delivered_end = 0
+        self.is_paused = False
 
     def finish(self, sequence: int) -> None:
         if not self.finished:
@@ -72,16 +76,18 @@ class Window:
     Attributes:
         source: the session's inbox.
         received_end: this connection has received the session's entries below this number.
+        is_paused: the client does not read, so the shards should keep its messages.
     """
 
     __slots__ = (
         "_flights", "_last_shared_id", "_queue", "_receive_max", "_releasing", "_unfinished", "_unreported",
-        "received_end", "source",
+        "is_paused", "received_end", "source",
     )  # fmt: skip
 
     def __init__(self, source: Source, receive_max: int) -> None:
         self.source = source
         self.received_end = 0
+        self.is_paused = False
         self._receive_max = min(receive_max, PACKET_ID_MAX - PACKET_IDS)
         self._queue: deque[tuple[Source, int, bool, bytes]] | None = None
         self._flights: dict[int, _Flight] = {}
@@ -128,10 +134,11 @@ class Window:
                     self._releasing[sequence] = True
             elif sequence != DIRECT:
                 self._add_again(sequence, is_released=entry is None)
+                source.sent_bytes += len(entry or b"")
                 continue
             if entry is not None:
                 queue.append((source, sequence, is_repeat, entry))
-        if self._unreported:
+        if self._unreported or source.sent_bytes >= REPORT_BYTES:
             source.on_report()
 
     def _add_again(self, sequence: int, *, is_released: bool) -> None:
@@ -147,7 +154,7 @@ class Window:
         """Return the next packets, with packet IDs in place of sequence numbers."""
         packets = self._take_releases() if self._releasing else []
         queue, flights = self._queue, self._flights
-        while queue and size_bytes_max > 0:
+        while queue and (len(queue[0][3]) <= size_bytes_max or not packets):
             source, sequence, is_repeat, entry = queue[0]
             shared = None if source.subscription is None else source
             qos, packet_id = entry_qos(entry), 0
@@ -167,10 +174,14 @@ class Window:
                 self.discard(packet_id)
             if sequence == DIRECT:
                 source.direct_bytes += len(entry)
-                if source.direct_bytes >= DIRECT_REPORT_BYTES:
+                if source.direct_bytes >= REPORT_BYTES:
                     source.on_report()
-            elif not qos:
+                continue
+            source.sent_bytes += len(entry)
+            if not qos:
                 self._finish(shared, sequence)
+            elif source.sent_bytes >= REPORT_BYTES:
+                source.on_report()
         if not queue:
             self._queue = None
         return packets
@@ -241,8 +252,8 @@ class Window:
             late = (index for index, sequence in enumerate(self._unreported) if sequence >= source.delivered_end)
             count = next(late, len(self._unreported))
             received, self._unreported = self._unreported[:count], self._unreported[count:]
-        report = Report(received, source.finished, source.direct_bytes)
-        source.finished, source.direct_bytes = [], 0
+        report = Report(received, source.finished, source.direct_bytes, source.sent_bytes, self.is_paused)
+        source.finished, source.direct_bytes, source.sent_bytes, source.is_paused = [], 0, 0, self.is_paused
         return report
 
 

@@ -1,7 +1,7 @@
 """The connections that read inboxes, and how much each may have in flight.
 
-Windows shrink as a user's share of `pools.mqtt_deliveries_bytes_max` fills, so that stalled clients leave room for
-those that keep reading. What does not fit waits in the store.
+An entry's contents count in `mqtt_deliveries` only until its listener has written it, so a stalled client holds none of
+that pool. Its state counts in `mqtt_windows` until it is finished. What does not fit waits in the store.
 """
 
 from __future__ import annotations
@@ -20,27 +20,28 @@ Delivery: TypeAlias = tuple[int, bool, bytes | None]
 WINDOW_BYTES: Final = 256 * KIB
 """A reader gets no more entries while it has this many unfinished bytes. The same applies to its direct messages."""
 WINDOW_MAX: Final = 1_000
+WINDOW_MIN: Final = 20
+"""The default window of mosquitto."""
+WINDOW_DIVISOR: Final = 256
+"""In the second half of a share, a window may take this part of what remains."""
 FLIGHT_BYTES: Final = 400
 """What the shard and the listener keep for an unfinished entry, apart from its contents."""
 FREE_BYTES: Final = KIB
 """Readers are charged in multiples of this, rounded down, so that light traffic does not touch the pool."""
-DIRECT_REPORT_BYTES: Final = 8 * KIB
-"""A listener reports direct messages when it has sent this much. Less may be long gone, and is not charged."""
+REPORT_BYTES: Final = 8 * KIB
+"""A listener reports when it has sent this much. Less may be long gone, and is not charged."""
 DIRECT_BYTES: Final = 120
 
 
 class Allowance(NamedTuple):
-    """A reader gets an entry of up to `entry_bytes` while its unfinished ones are below `window` and `size_bytes`."""
+    """A reader gets an entry of up to `entry_bytes` while it has less than `window` unfinished and `unsent_bytes`."""
 
     window: int
-    size_bytes: int
+    unsent_bytes: int
     entry_bytes: int
 
 
 FULL: Final = Allowance(WINDOW_MAX, WINDOW_BYTES, maxsize)
-_REDUCED: Final = Allowance(16, 16 * KIB, maxsize)
-OVERDRAFT_SHARES: Final = 4
-"""An unacknowledged entry is charged although it has usually left the broker."""
 
 
 class Channel(Protocol):
@@ -53,20 +54,18 @@ class Channel(Protocol):
 
 
 class Reader:
-    """A connection that reads an inbox. `count` and `size_bytes` are those of its unfinished entries."""
+    """A connection that reads an inbox.
+
+    Attributes:
+        count, size_bytes: of its unfinished entries.
+        unsent_bytes: of those that its listener has not reported as written.
+        is_paused: its socket is full.
+    """
 
     __slots__ = (
-        "channel",
-        "charged_bytes",
-        "count",
-        "direct_bytes",
-        "direct_count",
-        "handle",
-        "has_finished",
-        "size_bytes",
-        "user",
-        "window",
-    )
+        "_contents_bytes", "_is_released", "_state_bytes", "channel", "count", "direct_bytes", "direct_count", "handle",
+        "has_finished", "is_paused", "size_bytes", "unsent_bytes", "user", "window",
+    )  # fmt: skip
 
     def __init__(self, channel: Channel, handle: int, window: int, user: str) -> None:
         self.channel = channel
@@ -74,26 +73,37 @@ class Reader:
         self.window = min(window, WINDOW_MAX)
         self.user = user
         self.has_finished = False
-        """Whether it has ever finished an entry."""
-        self.count = self.size_bytes = self.direct_bytes = self.direct_count = self.charged_bytes = 0
+        """Whether it has finished an entry since its reduced window was last full."""
+        self.count = self.size_bytes = self.direct_bytes = self.direct_count = self.unsent_bytes = 0
+        self._contents_bytes = self._state_bytes = 0
+        self.is_paused = self._is_released = False
 
     def note_sent(self, direct_bytes: int) -> None:
         """The listener reports only the size of direct messages, so their number is an estimate."""
         self.direct_count -= self.direct_count * direct_bytes // max(self.direct_bytes, 1)
         self.direct_bytes -= direct_bytes
 
-    def charge(self, account: Account) -> None:
-        """Bring the account up to date."""
-        held_bytes = (self.size_bytes + FLIGHT_BYTES * self.count) & -FREE_BYTES
-        if self.direct_bytes >= DIRECT_REPORT_BYTES:
-            held_bytes += self.direct_bytes + DIRECT_BYTES * self.direct_count
-        if held_bytes != self.charged_bytes:
-            account.add(self.user, held_bytes - self.charged_bytes)
-            self.charged_bytes = held_bytes
+    def charge(self, budgets: Budgets) -> None:
+        """Bring the accounts up to date."""
+        if self._is_released:  # a report can arrive after a takeover
+            return
+        if not 0 <= self.unsent_bytes <= self.size_bytes:  # listeners of 0.13.0 report only finished entries
+            self.unsent_bytes = self.size_bytes if self.unsent_bytes > 0 else 0
+        contents_bytes = self.unsent_bytes if self.unsent_bytes >= REPORT_BYTES else 0
+        if self.direct_bytes >= REPORT_BYTES:
+            contents_bytes += self.direct_bytes + DIRECT_BYTES * self.direct_count
+        if contents_bytes != self._contents_bytes:
+            budgets.deliveries.add(self.user, contents_bytes - self._contents_bytes)
+            self._contents_bytes = contents_bytes
+        if (state_bytes := FLIGHT_BYTES * self.count & -FREE_BYTES) != self._state_bytes:
+            budgets.windows.add(self.user, state_bytes - self._state_bytes)
+            self._state_bytes = state_bytes
 
-    def release(self, account: Account) -> None:
-        account.add(self.user, -self.charged_bytes)
-        self.charged_bytes = 0
+    def release(self, budgets: Budgets) -> None:
+        budgets.deliveries.add(self.user, -self._contents_bytes)
+        budgets.windows.add(self.user, -self._state_bytes)
+        self._contents_bytes = self._state_bytes = 0
+        self._is_released = True
 
 
 def may_read_ahead(account: Account, user: str, size_bytes: int = 0) -> bool:
@@ -103,13 +113,18 @@ def may_read_ahead(account: Account, user: str, size_bytes: int = 0) -> bool:
 
 def allowance(budgets: Budgets, reader: Reader) -> Allowance:
     """Return what a reader may have now."""
-    pool, user = budgets.deliveries.pool, reader.user
-    if may_read_ahead(budgets.deliveries, user):
-        # A session remembers its unfinished entries after the connection has ended.
-        return FULL if budgets.sessions.fits(user, 1) else _REDUCED
-    overdraft_bytes = pool.overdraft_bytes(user, shares=OVERDRAFT_SHARES)
-    entry_bytes = maxsize if pool.has_headroom(user, pool.bytes_max // 16) else max(FREE_BYTES, overdraft_bytes)
-    if reader.has_finished and overdraft_bytes >= _REDUCED.size_bytes and budgets.sessions.fits(user, 1):
-        # With a small window, a client that keeps up would fall behind until its session overflows.
-        return Allowance(overdraft_bytes // KIB, overdraft_bytes, entry_bytes)
-    return _REDUCED if pool.fits(user, pool.bytes_max // 8) else Allowance(1, 1, entry_bytes)
+    pool, user, window = budgets.deliveries.pool, reader.user, _window(budgets, reader)
+    if pool.has_headroom(user, pool.bytes_max // 16):
+        return FULL if window == WINDOW_MAX else FULL._replace(window=window)
+    return Allowance(window, 2 * REPORT_BYTES, max(FREE_BYTES, pool.overdraft_bytes(user)))
+
+
+def _window(budgets: Budgets, reader: Reader) -> int:
+    pool, user = budgets.windows.pool, reader.user
+    if not budgets.sessions.fits(user, 1):  # a session remembers its unfinished entries after the connection has ended
+        return WINDOW_MIN
+    if pool.has_headroom(user, pool.bytes_max // 4):
+        return WINDOW_MAX
+    if not (reader.has_finished and pool.fits(user, 1)):
+        return WINDOW_MIN
+    return max(WINDOW_MIN, (pool.share_bytes - pool.held_by(user)) // WINDOW_DIVISOR // FLIGHT_BYTES)

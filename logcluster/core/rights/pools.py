@@ -84,15 +84,15 @@ class Pool:
         """Like `fits`, but a user who holds less only needs room to double that, so it can use the reserve."""
         return self.fits(user, min(self.held_by(user) + 1, size))
 
-    def overdraft_bytes(self, user: str, *, shares: int) -> int:
+    def overdraft_bytes(self, user: str) -> int:
         """Return the largest delivery for a consumer that holds nothing, while stalled ones hold the user's share.
 
-        It is a fraction of what remains of this many shares, so stalled deliveries never stop smaller ones. Without
+        It is a fraction of what remains of two shares, so stalled deliveries never stop smaller ones. Without
         users there is nobody to protect, and such a consumer always gets its next message.
         """
         if not self._has_shares():
             return maxsize
-        remaining = min(shares * self.share_bytes - self.held_by(user), shares * self.bytes_max - self.used_bytes)
+        remaining = min(2 * self.share_bytes - self.held_by(user), 2 * self.bytes_max - self.used_bytes)
         return remaining // OVERDRAFT_DIVISOR
 
     def check(self, user: str, size: int) -> None:

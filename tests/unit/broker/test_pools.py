@@ -70,14 +70,10 @@ async def test_batches_that_wait_for_validation_leave_room_for_another_user():
     await checks.close()
 
 
-@pytest.mark.parametrize(
-    ("has_users", "stalled_mb", "is_served"), [(True, 70, True), (True, 120, False), (False, 900, True)]
-)
-def test_stalled_subscribers_stop_a_reading_one_only_after_the_overdraft(has_users, stalled_mb, is_served):
-    pool = Pool("limit", 64_000_000, has_shares=lambda: has_users)
-    pool.add("user", stalled_mb * 1_000_000)
-    budgets, reader = Mock(deliveries=pool.account()), Reader(Mock(), 1, 100, "user")
-    assert (allowance(budgets, reader).entry_bytes >= 1_000_000) == is_served
-    assert allowance(budgets, reader).window == 1
-    reader.has_finished = True
-    assert allowance(budgets, reader).window >= 100
+@pytest.mark.parametrize(("held_mb", "windows"), [(20, (1_000, 1_000)), (30, (20, 175)), (90, (20, 20))])
+def test_mqtt_windows_shrink_to_a_floor_and_first_for_clients_that_do_not_acknowledge(held_mb, windows):
+    budgets = Mock(deliveries=Pool("a", 1 << 30).account(), windows=Pool("b", 96_000_000).account())
+    budgets.windows.add("user", held_mb * 1_000_000)
+    silent, working = Reader(Mock(), 1, 1_000, "user"), Reader(Mock(), 2, 1_000, "user")
+    working.has_finished = True
+    assert (allowance(budgets, silent).window, allowance(budgets, working).window) == windows

@@ -325,14 +325,18 @@ async def test_messages_above_the_clients_maximum_are_discarded(rig: Rig) -> Non
     assert brief(await wire.send(p.Subscribe(1, (Subscription(b"a", 0),) * 100))) == [(p.DISCONNECT, 0x95)]
 
 
-async def test_nothing_is_taken_from_the_session_while_the_socket_is_full(rig: Rig) -> None:
+async def test_a_full_socket_pauses_the_session_and_takes_only_what_is_on_its_way(rig: Rig) -> None:
     wire, session = await rig.open()
-    session.offer(*[(0, False, entry(bytes(KIB), 0))] * 500)
-    await rig.turn()
+    wire.get_write_buffer_size = lambda: MIB
     wire.connection.pause_writing()
-    assert 0 < len(first := await wire.send()) < 100
+    session.offer(*[(0, False, entry(bytes(KIB), 0))] * 500)
+    assert (len(await wire.send()), session.is_paused) == (500, True)
+    wire.get_write_buffer_size = lambda: 8 * MIB  # a shard of 0.13.0 does not pause
+    session.offer((0, False, entry(b"", 0)))
+    assert not await wire.send()
+    wire.get_write_buffer_size = lambda: 0
     wire.connection.resume_writing()
-    assert len(first) + len(await wire.send()) == 500
+    assert (len(await wire.send()), session.is_paused) == (1, False)
 
 
 async def test_a_client_that_does_not_read_its_responses_is_not_read_and_then_closed(rig: Rig) -> None:

@@ -19,7 +19,7 @@ from logcluster.wire.mqtt_records import decode_record, encode_record
 class Shard:
     def __init__(self):
         self.pool, journal = Pool("pool", 1 << 30), Journal(encode_record, lambda: None)
-        budgets = Budgets(*(self.pool.account() for _ in range(4)), Mock(), Mock())
+        budgets = Budgets(*(self.pool.account() for _ in range(5)), Mock(), Mock())
         host, forwarding = InboxHost(journal, Mock(), Mock(), Mock(), budgets), Forwarding(journal, budgets, Mock())
         self.sessions = Sessions(host, forwarding, Limits(*[1 << 30] * 4), Mock(), Mock(), may_publish_will=Mock())
 

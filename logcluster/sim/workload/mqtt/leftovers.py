@@ -16,7 +16,7 @@ _OF_SHARDS: Final = frozenset({records.CURSORS, records.LINE, records.MAPS})
 _OF_SESSIONS: Final = frozenset(
     {records.SESSION, records.SUBSCRIPTION, records.INBOX, records.PRODUCER, records.WILL_AUTHOR}
 )
-_POOLS: Final = ("mqtt_sessions", "mqtt_qos2", "mqtt_deliveries", "mqtt_queued", "mqtt_requests")
+_POOLS: Final = ("mqtt_sessions", "mqtt_qos2", "mqtt_deliveries", "mqtt_windows", "mqtt_queued", "mqtt_requests")
 
 
 def queued(world: World) -> list[str]:
