@@ -54,6 +54,7 @@ class CoordinatorStore(Component):
             allowance_ms=context.lifecycle.pauses.allowance_ms,
         )
         runtime.may_be_replaced = lambda shard: context.isolation.successor(shard) is not None
+        runtime.on_limit = context.pools.report
         runtime.listen(self.loads)
         context.loader.subscribe(runtime)
         return runtime

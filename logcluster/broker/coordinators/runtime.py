@@ -15,6 +15,7 @@ from logcluster.broker.coordinators.environment import Environment
 from logcluster.broker.coordinators.listeners import Listener, Listeners
 from logcluster.broker.coordinators.requests import Request
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.broker.coordinators.shares import current_user
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.coordinators.coverage import Coverage
@@ -27,6 +28,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     NotCoordinator,
+    Overloaded,
     RequestTimedOut,
     StorageFailure,
 )
@@ -79,6 +81,7 @@ class CoordinatorRuntime:
         allowance_ms: Callable[[], int] = int,
     ) -> None:
         self.may_be_replaced: Callable[[PartitionRegistration], bool] = lambda _: False
+        self.on_limit: Callable[[str, str], None] = lambda _limit, _user: None
         self._topic_name = coordinator.topic
         self._replicas = replicas
         self._broker_id = broker_id
@@ -272,7 +275,11 @@ class CoordinatorRuntime:
             future=future,
             is_linearizable=is_linearizable,
         )
-        shard.submit(request)
+        try:
+            shard.submit(request)
+        except Overloaded:
+            self.on_limit("coordinator_pending_requests", current_user())
+            raise
         try:
             async with asyncio.timeout((timeout_ms + GRACE_MS) / 1000):
                 return await future

@@ -19,6 +19,7 @@ from logcluster.broker.coordinators.environment import Environment
 from logcluster.broker.coordinators.listeners import ShardState
 from logcluster.broker.coordinators.request_batch import RequestBatch, Times
 from logcluster.broker.coordinators.requests import Handler, Held, Request
+from logcluster.broker.coordinators.shares import RequestShares
 from logcluster.broker.coordinators.standby import Standby
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.coordinators.machine import Result
@@ -61,6 +62,7 @@ class ShardLeader:
         self._reading_count = 0
         self._has_turn = False
         self._is_paused = False
+        self._shares = RequestShares()
         self._deadlines: list[tuple[int, str]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._load_target = leadership.state.epoch_start_offset
@@ -174,10 +176,11 @@ class ShardLeader:
         """
         uncommitted_count = len(self.leadership.waiters)
         waiting_count = len(self._waiting) + len(self._ready) + self._reading_count + uncommitted_count
-        if waiting_count >= COORDINATOR_QUEUE_LENGTH_MAX:
+        if not self._shares.take(request.future, used=waiting_count, total=COORDINATOR_QUEUE_LENGTH_MAX):
             probe("coordinator.queue.full")
             raise Overloaded(
-                f"the coordinator has reached its limit of {COORDINATOR_QUEUE_LENGTH_MAX} pending requests"
+                f"the coordinator has reached its limit of {COORDINATOR_QUEUE_LENGTH_MAX} pending requests, "
+                "or this user's share of them"
             )
         if self.state == "loading":
             probe("coordinator.request.waits_for_load")

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Protocol, TypeVar
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
+from logcluster.broker.coordinators.shares import charge_to
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.visibility import (
@@ -162,6 +163,7 @@ class GroupRequests:
 
     async def heartbeat(self, caller: Caller, request: Heartbeat, *, timeout_ms: int) -> HeartbeatResult:
         """Join, stay, leave; who may not read a topic that it names does not. Cancellation: it may be done."""
+        charge_to(caller)
         self._access.check(caller, Operation.READ_GROUP, request.group)
         for topic in () if request.subscription is None else request.subscription.topics or ():
             self._access.check(caller, Operation.READ_TOPIC, topic)
@@ -183,21 +185,25 @@ class GroupRequests:
 
         Cancellation: the member has not joined.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.READ_GROUP, request.group)
         return await self._host.join(replace(request, principal=caller.principal), timeout_ms=timeout_ms)
 
     async def sync(self, caller: Caller, request: SyncGroup, *, timeout_ms: int) -> SyncResult:
         """Give a classic member its assignment; waits for the leader's. Cancellation: what it brought may be taken."""
+        charge_to(caller)
         self._access.check(caller, Operation.READ_GROUP, request.group)
         return await self._host.sync(request, timeout_ms=timeout_ms)
 
     async def classic_heartbeat(self, caller: Caller, request: ClassicHeartbeat, *, timeout_ms: int) -> None:
         """Hear a classic member. Cancellation: it may be heard."""
+        charge_to(caller)
         self._access.check(caller, Operation.READ_GROUP, request.group)
         await self._host.classic_heartbeat(request, timeout_ms=timeout_ms)
 
     async def leave(self, caller: Caller, request: LeaveGroup, *, timeout_ms: int) -> LeaveResult:
         """Let classic members go; errors of single ones are in the result. Cancellation: they may be gone."""
+        charge_to(caller)
         self._access.check(caller, Operation.READ_GROUP, request.group)
         try:
             return await self._host.leave(request, timeout_ms=timeout_ms)
@@ -213,6 +219,7 @@ class GroupRequests:
 
     async def commit(self, caller: Caller, request: CommitOffsets, *, timeout_ms: int) -> CommitResult:
         """Keep offsets; errors of single partitions are in the result. Cancellation: they may be kept."""
+        charge_to(caller)
         self._access.check(caller, Operation.READ_GROUP, request.group)
         if request.transaction is not None:
             self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, request.transaction.transactional_id)
@@ -254,6 +261,7 @@ class GroupRequests:
         Args:
             refuses_if_hidden: fail if the group has offsets and all are hidden. Kafka's protocol has an empty result.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_GROUP, request.group)
         if request.partitions is None:
             found = await self._fetch(caller, request, timeout_ms=timeout_ms)
@@ -294,6 +302,7 @@ class GroupRequests:
 
     async def delete_offsets(self, caller: Caller, request: DeleteOffsets, *, timeout_ms: int) -> CommitResult:
         """Forget offsets. Cancellation: they may be forgotten."""
+        charge_to(caller)
         self._access.check(caller, Operation.DELETE_GROUP, request.group)
         refusals = self._refusals(caller, Operation.READ_TOPIC, request.partitions)
         allowed = tuple([item for item, refusal in zip(request.partitions, refusals, strict=True) if refusal is None])
@@ -305,6 +314,7 @@ class GroupRequests:
 
     async def list_groups(self, caller: Caller) -> tuple[list[GroupListing], Coverage]:
         """Groups here that the caller may see, and the shards that they cover. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.CONNECT)
         listings, coverage = await self._host.list_groups()
         return [listing for listing in listings if may_see_group(self._access, caller, listing.group)], coverage
@@ -316,6 +326,7 @@ class GroupRequests:
             TopicAuthorizationFailed: the group uses topics, and all are hidden.
         Cancellation: atomic.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
         shown = visible_group(await self._host.describe(group, timeout_ms=timeout_ms), self._may_see(caller))
         if shown.hidden_topic_count and not topics_of(shown):
@@ -330,6 +341,7 @@ class GroupRequests:
         Args:
             refuses_if_hidden: fail if a member of a consumer group has any hidden topic.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
         whole = replace(await self._host.describe(group, timeout_ms=timeout_ms), offsets=())
         shown = visible_group(whole, self._may_see(caller))
@@ -346,6 +358,7 @@ class GroupRequests:
 
     async def delete(self, caller: Caller, group: str, *, timeout_ms: int) -> None:
         """Forget a group without members. Cancellation: it may be forgotten."""
+        charge_to(caller)
         self._access.check(caller, Operation.DELETE_GROUP, group)
         with audited(caller, "delete_group", group):
             await self._host.delete(group, timeout_ms=timeout_ms)
@@ -354,6 +367,7 @@ class GroupRequests:
         self, caller: Caller, group: str, after_sequence: int, count_max: int, *, timeout_ms: int
     ) -> GroupEvents:
         """What happened in a group. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_GROUP, group)
         events = await self._host.events(group, after_sequence, count_max, timeout_ms=timeout_ms)
         return visible_events(events, self._may_see(caller))

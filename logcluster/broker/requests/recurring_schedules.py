@@ -12,6 +12,7 @@ from logcluster.broker.coordinators.schedules.recurring_host import (
     RecurringHost,
     ScheduleState,
 )
+from logcluster.broker.coordinators.shares import charge_to
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import UNKNOWN, AuditRecord, log_change
 from logcluster.broker.requests.quotas import Quotas
@@ -47,6 +48,7 @@ class RecurringRequests:
         time_remaining_s: Callable[[], float | None],
     ) -> ScheduleState:
         """Create or replace a schedule. Only a change counts against quotas. Cancellation: it may be made."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TOPIC, request.topic)
         if (header_filter := self._access.header_filter(caller, request.topic)) is not None:
             filter_headers(request.record, header_filter)
@@ -75,6 +77,7 @@ class RecurringRequests:
 
     async def describe(self, caller: Caller, name: str, *, with_record: bool, timeout_ms: int) -> tuple[Reading, bool]:
         """The state of a name, and whether the caller gets the schedule's record. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.CONNECT)
         reading = await self._host.describe(name, timeout_ms=timeout_ms)
         schedule = reading.schedule
@@ -91,6 +94,7 @@ class RecurringRequests:
         self, caller: Caller, *, topic: str, after: str, timeout_ms: int
     ) -> tuple[list[ScheduleState], bool]:
         """A page of the schedules that the caller may see, and whether more follow. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_TOPIC if topic else Operation.CONNECT, topic)
 
         def is_wanted(name: str) -> bool:
@@ -100,6 +104,7 @@ class RecurringRequests:
 
     async def delete(self, caller: Caller, name: str, created_version: int, *, timeout_ms: int) -> None:
         """Delete a schedule. Cancellation: it may be deleted."""
+        charge_to(caller)
         self._access.check(caller, Operation.CONNECT)
         audit = AuditRecord("delete_schedule", [name])
         with _audited_if_unknown(caller, audit):

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
 from logcluster.broker.coordinators.schedules.host import NamedPartition, NewSchedule, ScheduleListing
+from logcluster.broker.coordinators.shares import charge_to
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
@@ -100,6 +101,7 @@ class ScheduleRequests:
             time_remaining_s: until the caller gives up; None: it has no deadline.
         Cancellation: they may be stored.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TOPIC, partition.topic)
         _check_count(records)
         self._storage.check(partition.topic)
@@ -115,6 +117,7 @@ class ScheduleRequests:
         self, caller: Caller, partition: NamedPartition, schedules: Sequence[ScheduleName], *, timeout_ms: int
     ) -> list[ScheduleNotFound | None]:
         """Cancel records; errors are per record. Cancellation: they may be cancelled."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TOPIC, partition.topic)
         _check_count(schedules)
         return await self._host.cancel(partition, [_key(item) for item in schedules], timeout_ms=timeout_ms)
@@ -130,6 +133,7 @@ class ScheduleRequests:
         timeout_ms: int,
     ) -> ScheduleListing:
         """A page of pending records; `with_records`, they count against `consumer_byte_rate`. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.READ_TOPIC, partition.topic)
         if with_records:
             self._quotas.browsing(caller)

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
+from logcluster.broker.coordinators.shares import charge_to
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
@@ -175,6 +176,7 @@ class TransactionRequests:
 
     async def init(self, caller: Caller, request: InitTransactions, *, timeout_ms: int) -> ProducerKey:
         """Start or resume an instance of a producer. Cancellation: it may have started."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, request.transactional_id)
         return await self._host.init(request._replace(principal=caller.principal), timeout_ms=timeout_ms)
 
@@ -187,6 +189,7 @@ class TransactionRequests:
             The partitions that do not exist or that the caller may not write to; if there are any, none was added.
         Cancellation: they may be added.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
         found: list[TopicIdPartition] = []
         refused: dict[TopicPartition, LogClusterError] = {}
@@ -208,6 +211,7 @@ class TransactionRequests:
 
     async def add_group(self, caller: Caller, transaction: TransactionIdentity, group: str, *, timeout_ms: int) -> None:
         """Add a group's offsets to a transaction. Cancellation: it may be added."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
         self._access.check(caller, Operation.READ_GROUP, group)
         await self._host.add(transaction, groups=[group], timeout_ms=timeout_ms)
@@ -223,6 +227,7 @@ class TransactionRequests:
         timeout_ms: int,
     ) -> ProducerKey:
         """Commit or abort; returns the producer of the next transaction. Cancellation: it may be done."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
         return await self._host.end(
             transaction, _required(outcome), continues=continues, keeps_epoch=keeps_epoch, timeout_ms=timeout_ms
@@ -238,6 +243,7 @@ class TransactionRequests:
         Args:
             states: only ids in one of these; None: in any.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.CONNECT)
         for state in states or ():
             if state not in STATES:
@@ -256,6 +262,7 @@ class TransactionRequests:
         Args:
             refuses_if_hidden: fail if the transaction has participants and all are hidden. Kafka's protocol filters.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_TRANSACTIONAL_ID, transactional_id)
         whole = await self._host.describe(transactional_id, timeout_ms=timeout_ms)
         topics = self._image().topics
@@ -291,6 +298,7 @@ class TransactionRequests:
         self, caller: Caller, transactional_id: str, producer_epoch: int | None, *, timeout_ms: int
     ) -> None:
         """Abort another producer's open transaction. Cancellation: it may be done."""
+        charge_to(caller)
         self._access.check(caller, Operation.ALTER_CLUSTER)
         with audited(caller, "abort_transaction", transactional_id):
             await self._host.abort(transactional_id, producer_epoch, timeout_ms=timeout_ms)
@@ -322,6 +330,7 @@ class PreparedRequests:
 
         Cancellation: they may be stored.
         """
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, token)
         record_count = 0
         for item in records.batches:
@@ -345,12 +354,14 @@ class PreparedRequests:
         self, caller: Caller, token: str, *, with_records: bool, timeout_ms: int
     ) -> tuple[PreparedTransaction, PreparedRecords | None]:
         """Describe one, optionally with its records. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, token)
         found = await self._host.describe(token, timeout_ms=timeout_ms)
         return self._shown(token, found.value), self._records(caller, found.content) if with_records else None
 
     async def records(self, caller: Caller, token: str, *, timeout_ms: int) -> PreparedRecords:
         """The records of a token that the caller has just initialized a producer for. Cancellation: atomic."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, token)
         return self._records(caller, await self._host.content(token, timeout_ms=timeout_ms))
 
@@ -369,6 +380,7 @@ class PreparedRequests:
 
     async def end(self, caller: Caller, token: str, outcome: Outcome | None, *, timeout_ms: int) -> None:
         """Decide without appending anything. Cancellation: it may be done."""
+        charge_to(caller)
         self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, token)
         await self._host.end(token, _required(outcome), timeout_ms=timeout_ms)
 

@@ -1,0 +1,48 @@
+"""One user cannot take all the pending requests of a coordinator's partition."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+from support.sim.teams import with_teams
+
+from logcluster.broker.coordinators import shard_leader
+from logcluster.model.errors import LogClusterError
+from logcluster.runtime.scope import TaskScope
+
+LEADERS = []
+
+
+@pytest.fixture(autouse=True)
+def _short_queue(monkeypatch):
+    submit = shard_leader.ShardLeader.submit
+
+    def spy(leader, request):
+        LEADERS.append(leader)
+        submit(leader, request)
+
+    monkeypatch.setattr(shard_leader, "COORDINATOR_QUEUE_LENGTH_MAX", 16)
+    monkeypatch.setattr(shard_leader.ShardLeader, "submit", spy)
+    yield
+    LEADERS.clear()
+
+
+@with_teams()
+async def test_a_user_leaves_room_for_others_even_if_it_cancels_its_requests(teams):
+    async def describe(client, group):
+        with suppress(LogClusterError):
+            await client.admin.groups.describe(group)
+
+    await describe(teams.root, "first")
+    leader = LEADERS[-1]
+    for _ in range(2):
+        leader.pause()
+        for user, count in (("ann", 20), ("ann", 20), ("bob", 2)):
+            async with TaskScope("requests") as scope:
+                for _ in range(count):
+                    scope.spawn(describe(getattr(teams, user), user), name=user)
+                await asyncio.sleep(0.1)
+        assert [request.key for request in leader._ready] == ["ann"] * 12 + ["bob"] * 2
+        leader.resume()
+        await asyncio.sleep(0.1)
+    assert teams.nodes[0].node.context.pools.refusals["coordinator_pending_requests"]
