@@ -167,6 +167,7 @@ async def test_a_large_fan_out_waits_within_its_share_and_reaches_every_queue(sc
     budget = scene.nodes[0].node.context.request_budget
     for size_bytes in (pool.held_by("ann"), scene.pool("amqp_commands").held_by("ann"), budget.size_bytes):
         assert 300_000 < size_bytes < 310_000
+    assert scene.nodes[0].node.context.pools.refusals["pools.amqp_commands_bytes_max"] == 1
     assert await bob.is_stored("jobs", 300_000) and await other.is_stored("jobs")
     unreachable.clear()
     await scene.world.sleep_ms(1_000)

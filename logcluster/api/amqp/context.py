@@ -63,8 +63,11 @@ class ConnectionContext:
         """Count a command that starts or stops waiting, and update `backlog_bytes_max`."""
         pool, user = self.listener.pools["amqp_commands"], self.session.caller.principal
         pool.add(user, change_bytes)
+        was_paused = self.backlog_bytes >= self.backlog_bytes_max
         self.backlog_bytes += change_bytes
         self.backlog_bytes_max = BACKLOG_BYTES_MAX if pool.fits(user, 1) else SHORT_BACKLOG_BYTES_MAX
+        if self.backlog_bytes_max == SHORT_BACKLOG_BYTES_MAX <= self.backlog_bytes and not was_paused:
+            self.report(pool.limit)
 
     def report(self, limit: str) -> None:
         """Log and count that a limit has refused this connection's user."""

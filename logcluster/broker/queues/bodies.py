@@ -81,7 +81,13 @@ class Reservation:
         return self._pool.fits(self._user, self.size_bytes) or self._pool.held_by(self._user) <= SMALL_SIZE_BYTES
 
 
+def is_behind(buffers: Pool, user: str, own_bytes: int = 0) -> bool:
+    """Whether other responses than this one hold half of the user's share, or the pool has no room for the user."""
+    if buffers.used_bytes == own_bytes:
+        return False
+    return 2 * (buffers.held_by(user) - own_bytes) > buffers.share_bytes or not buffers.fits(user, 1)
+
+
 def response_size_bytes(buffers: Pool, user: str, size_bytes_max: int) -> int:
     """The size limit of a response. It is small while the user's clients have much output left to read."""
-    is_behind = buffers.used_bytes and 2 * buffers.held_by(user) > buffers.share_bytes
-    return min(size_bytes_max, SMALL_SIZE_BYTES) if is_behind else size_bytes_max
+    return min(size_bytes_max, SMALL_SIZE_BYTES) if is_behind(buffers, user) else size_bytes_max

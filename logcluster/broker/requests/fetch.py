@@ -27,6 +27,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
 
+from logcluster.broker.queues.bodies import SMALL_SIZE_BYTES, is_behind
 from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.isolation import refuse_idle_reader
@@ -56,7 +57,6 @@ from logcluster.model.limits import (
     BATCH_SIZE_BYTES_MAX,
     DEADLINE_MS_MAX,
     FETCH_SIZE_BYTES_MAX,
-    KIB,
     MIB,
 )
 from logcluster.model.probes import probe
@@ -67,8 +67,6 @@ from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.runtime.ticks import next_tick
 
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
-SHORT_READ_BYTES: Final = 64 * KIB
-"""What a fetch reads, but at least one batch, while its user holds half of its share of the connection buffers."""
 ENDED_PER_S: Final = 5_000
 """The rate at which many waits are ended, so that other work gets its turns."""
 FOLLOWER_RECHECK_MS: Final = 500
@@ -439,10 +437,14 @@ class FetchHandler:
         replica, offset, is_committed_only = partition.replica, item.fetch_offset, item.is_committed_only
         size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
-        if offset < end_offset and budget.is_short_of_memory:
+        if (
+            offset < end_offset
+            and budget.buffers is not None
+            and is_behind(budget.buffers, budget.user, budget.held_bytes)
+        ):
             if not budget.is_untouched:
                 raise NoRoomLeft
-            size_bytes_max = min(size_bytes_max, SHORT_READ_BYTES)
+            size_bytes_max = min(size_bytes_max, SMALL_SIZE_BYTES)
         found = read_cached(
             replica, offset, size_bytes_max=size_bytes_max, end_offset=end_offset, finds_aborted=is_committed_only
         )
@@ -466,7 +468,7 @@ class FetchHandler:
         read, fetched.aborted = found
         if not read.data:
             return 0
-        if len(read.data) > SHORT_READ_BYTES:
+        if len(read.data) > SMALL_SIZE_BYTES:
             budget.hold(len(read.data))
         if budget.is_of_records:
             room = ResponseSpace(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
@@ -613,14 +615,6 @@ class _Budget:
         if as_records:
             self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
             self.first_size_bytes_max = min(self.first_size_bytes_max, BATCH_SIZE_BYTES_MAX)
-
-    @property
-    def is_short_of_memory(self) -> bool:
-        """Whether other responses hold half of the user's share. The rest is left to deliveries, which would wait."""
-        pool = self.buffers
-        if pool is None or pool.used_bytes == self.held_bytes:
-            return False
-        return 2 * (pool.held_by(self.user) - self.held_bytes) > pool.share_bytes or not pool.fits(self.user, 1)
 
     def hold(self, size_bytes: int) -> None:
         if self.buffers is not None:
