@@ -70,22 +70,25 @@ class AuthenticationServicer(authentication_pb2_grpc.AuthenticationServiceServic
         self, requests: AsyncIterator[pb.AuthenticateRequest], context: Any
     ) -> AsyncIterator[pb.AuthenticateResponse]:
         peer, exchange, is_answered = _peer(context), None, True
+        is_verifying = False
         deadline = asyncio.get_running_loop().time() + TIMEOUT_MS / 1000
         try:
             while True:
                 async with asyncio.timeout_at(deadline):
                     request = await anext(requests)
-                    is_answered = True
+                    is_answered = is_verifying = True
                     exchange = exchange or self._authenticator.begin(request.mechanism, peer)
                     challenge = await exchange.answer(request.message)
                 if challenge.identity is not None:
                     yield self._proved(context, challenge.identity, challenge.message, peer)
                     return
-                is_answered = False
+                is_answered = is_verifying = False
                 yield pb.AuthenticateResponse(message=challenge.message)
         except StopAsyncIteration:
             raise errors.IllegalSaslState("the client aborted the authentication") from None
         except TimeoutError:
+            if is_verifying:  # the broker is slow, which must not look like a wrong password
+                raise errors.BrokerNotAvailable(f"the credentials were not verified within {TIMEOUT_MS} ms") from None
             raise errors.AuthenticationFailed(f"authentication did not complete within {TIMEOUT_MS} ms") from None
         finally:
             if not is_answered:

@@ -128,6 +128,8 @@ def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
         callers=security.grpc_callers,
         limits_unauthenticated=limits_unauthenticated,
     )
+    pools, shares = context.pools, server.shares
+    shares.buffers, shares.has_shares, shares.on_limit = pools["connection_buffers"], pools.has_shares, pools.report
     metrics.add(server_source({"grpc": server}))
     if metrics.is_measuring:
         metrics.add(measures.collect)

@@ -18,6 +18,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_forwarder import LOOPBACK, GrpcForwarder
 from logcluster.rpc.grpc_intake import GrpcIntake, GrpcLinks
+from logcluster.rpc.grpc_shares import GrpcShares
 from logcluster.rpc.grpc_streams import GrpcStreams
 from logcluster.rpc.interceptors import Boundary, GrpcInterceptor, Interceptor
 from logcluster.rpc.mixed_network import PlainCallers
@@ -101,6 +102,7 @@ class GrpcServer:
         health: Any,
         callers: GrpcCallers,
         streams: GrpcStreams,
+        shares: GrpcShares,
         forwarder: Callable[..., GrpcForwarder] | None = None,
         is_mixed: bool = False,
     ) -> None:
@@ -110,6 +112,7 @@ class GrpcServer:
         self._external: GrpcForwarder | None = None
         self.callers = callers
         self.streams = streams
+        self.shares = shares
         self._make_forwarder = forwarder
         self._is_mixed = is_mixed
         self._server = server
@@ -224,7 +227,7 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
         interceptors: outermost first, all of them inside the `Boundary`.
         calls_max: calls running at once in the whole server; the next is refused with RESOURCE_EXHAUSTED.
         reflected_services: full names of services that reflection shows, besides health and reflection themselves.
-        connections_max: for each address; gRPC closes the next one without a word, and counts neither.
+        connections_max: a further connection is closed without an error message.
         plain_callers: with `credentials`: serve plain text, too, and tell this of it.
         callers: says who makes a call; by default as its connection tells.
         budget: memory for requests, shared with the node's other ports.
@@ -234,9 +237,12 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
     callers = callers or GrpcCallers()
     budget, links = budget or RequestBudget(), GrpcLinks()
     is_mixed = plain_callers is not None and credentials is not None
+    is_relayed = is_mixed or limits_unauthenticated
+    shares = GrpcShares(links, connections_max=connections_max, calls_max=boundary.calls_max or calls_max)
     forwarder = partial(
         GrpcForwarder,
         links=links.by_port,
+        slots=shares,
         budget=budget,
         clock=clock,
         plain_callers=plain_callers if is_mixed else None,
@@ -244,8 +250,11 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
     # Our own limit answers first and with details; grpc's is the backstop for the calls that do not reach it.
     if boundary.calls_max is None:
         boundary.calls_max = calls_max
+    outer = (links, callers, shares) if is_relayed else (links, callers)
+    if is_relayed:
+        connections_max *= 2  # `shares` decides, and gRPC notices a displaced connection only later
     server = grpc.aio.server(
-        interceptors=(GrpcInterceptor((links, callers, GrpcIntake(budget, links), boundary, *interceptors)),),
+        interceptors=(GrpcInterceptor((*outer, GrpcIntake(budget, links), boundary, *interceptors)),),
         options=(*SERVER_OPTIONS, ("grpc.max_allowed_incoming_connections", connections_max)),
         maximum_concurrent_rpcs=2 * calls_max,
     )
@@ -269,7 +278,8 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
         health=health,
         callers=callers,
         streams=GrpcStreams((boundary, *interceptors), callers=callers, budget=budget, clock=clock),
-        forwarder=forwarder if is_mixed or limits_unauthenticated else None,
+        shares=shares,
+        forwarder=forwarder if is_relayed else None,
         is_mixed=is_mixed,
     )
 

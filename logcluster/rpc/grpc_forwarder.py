@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 
 from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.first_bytes import FirstBytes
@@ -42,6 +42,7 @@ class Link:
         self.address = address
         self.is_external = is_external
         self.is_authenticated = False
+        self.sent_bytes = 0
         self.unauthenticated_calls: dict[asyncio.Timeout, None] = {}
         self._transport = transport
         self._budget = budget
@@ -66,7 +67,7 @@ class Link:
     def hold(self, size_bytes: int) -> None:
         """Set what the server may hold of this connection."""
         self._size_bytes = size_bytes
-        self._budget.unauthenticated.hold(self._evict, size_bytes)
+        self._budget.unauthenticated.hold(self.evict, size_bytes)
 
     async def admit(self, size_bytes: int, clock: Clock) -> None:
         """Wait until so many more bytes may be passed on."""
@@ -81,9 +82,16 @@ class Link:
         if not self.is_authenticated:
             self.hold(self._size_bytes + size_bytes)
 
-    def _evict(self) -> None:
+    def evict(self) -> None:
         self._budget.evictions_total += 1
         self._transport.abort()
+
+
+class LinkSlots(Protocol):
+    """Limits the connections. `remove` follows every `admit`."""
+
+    def admit(self, link: Link) -> bool: ...
+    def remove(self, link: Link) -> None: ...
 
 
 class GrpcForwarder:
@@ -102,6 +110,7 @@ class GrpcForwarder:
         plain_port: int,
         tls_port: int,
         links: dict[int, Link],
+        slots: LinkSlots,
         budget: RequestBudget,
         clock: Clock,
         plain_callers: PlainCallers | None = None,
@@ -110,7 +119,7 @@ class GrpcForwarder:
         self._is_external = is_external
         self._ports = {False: plain_port, True: tls_port}
         self._plain_callers = plain_callers
-        self._links = links
+        self._links, self._slots = links, slots
         self._budget = budget
         self._clock = clock
         self._first_bytes = FirstBytes(self._forward)
@@ -154,29 +163,33 @@ class GrpcForwarder:
         with suppress(OSError):
             outer_reader, outer = await asyncio.open_connection(sock=accepted, limit=PART_SIZE_BYTES)
             inner: asyncio.StreamWriter | None = None
+            link = Link(address, outer.transport, self._budget, is_external=self._is_external)
             try:
+                if not self._slots.admit(link):
+                    return
                 inner_reader, inner = await asyncio.open_connection(
                     LOOPBACK, self._ports[is_tls], limit=PART_SIZE_BYTES
                 )
-                await self._join(address, (outer_reader, outer), (inner_reader, inner))
+                await self._join(link, (outer_reader, outer), (inner_reader, inner))
             finally:
+                self._slots.remove(link)
                 for writer in filter(None, (outer, inner)):
                     writer.close()
                     abort_later(writer.transport, CLOSE_TIMEOUT_S)
 
     async def _join(
         self,
-        address: str,
+        link: Link,
         outer: tuple[asyncio.StreamReader, asyncio.StreamWriter],
         inner: tuple[asyncio.StreamReader, asyncio.StreamWriter],
     ) -> None:
         """Pass bytes on in both directions until one side ends."""
         port = inner[1].get_extra_info("sockname")[1]
-        self._links[port] = link = Link(address, outer[1].transport, self._budget, is_external=self._is_external)
+        self._links[port] = link
         try:
             ways = [
-                self._scope.spawn(self._pass_on(outer[0], inner[1], link), name="in"),
-                self._scope.spawn(self._pass_on(inner[0], outer[1], None), name="out"),
+                self._scope.spawn(self._pass_on(outer[0], inner[1], link, is_output=False), name="in"),
+                self._scope.spawn(self._pass_on(inner[0], outer[1], link, is_output=True), name="out"),
             ]
             try:
                 await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
@@ -187,10 +200,14 @@ class GrpcForwarder:
             del self._links[port]
             link.hold(0)
 
-    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: Link | None) -> None:
+    async def _pass_on(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: Link, *, is_output: bool
+    ) -> None:
         with suppress(OSError):
             while part := await reader.read(PART_SIZE_BYTES):
-                if link is not None and not link.is_authenticated:
+                if is_output:
+                    link.sent_bytes += len(part)
+                elif not link.is_authenticated:
                     await link.admit(len(part), self._clock)
                 if writer.is_closing():  # uvloop raises RuntimeError for a write to a closed transport
                     return

@@ -10,18 +10,25 @@ Unauthenticated connections have a separate pool and never wait: when it is full
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Hashable
 from typing import Final
 
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import LogClusterError
-from logcluster.model.limits import MIB, REQUEST_BYTES_DEFAULT, UNAUTHENTICATED_BYTES_MAX
+from logcluster.model.limits import KIB, MIB, REQUEST_BYTES_DEFAULT, UNAUTHENTICATED_BYTES_MAX
 
 ORDINARY_SIZE_BYTES_MAX: Final = 2 * MIB
 """Larger requests have their own pool, so that they cannot keep batches of the default size waiting."""
 STALL_CHECK_INTERVAL_MS: Final = 2_000
 STALL_CHECKS_MAX: Final = 16
 """While others wait, a request must arrive at a rate that completes it within this many checks."""
+MODEST_SIZE_BYTES_MAX: Final = 256 * KIB
+MODEST_CHECKS_SKIPPED: Final = 4
+"""A modest request is checked less often, because a slow link delivers it in few TLS records."""
+CROWD_COUNT: Final = 32
+CROWDED_READ_BYTES: Final = 4 * KIB
+"""A waiting request holds what was read with its size. So while `CROWD_COUNT` of a user's wait, its reads are small."""
 STALLED: Final = "the request is arriving too slowly while other requests wait for memory"
 EVICTED: Final = "unauthenticated connections hold too much memory"
 
@@ -35,7 +42,7 @@ class Lease:
     """
 
     __slots__ = ("checked_bytes", "client", "is_arriving", "is_granted", "on_granted", "on_stalled", "pool",
-                 "received_bytes", "size_bytes", "user")  # fmt: skip
+                 "received_bytes", "size_bytes", "skipped_checks", "user")  # fmt: skip
 
     def __init__(
         self,
@@ -53,7 +60,7 @@ class Lease:
         self.on_stalled = on_stalled
         self.is_granted = False
         self.is_arriving = True
-        self.received_bytes = 0
+        self.received_bytes = self.skipped_checks = 0
         self.checked_bytes: int | None = None
 
     def release(self) -> None:
@@ -64,9 +71,13 @@ class Lease:
 class _Pool:
     """Grants waiting requests in order of arrival, skipping those that do not fit."""
 
-    def __init__(self, size_bytes_max: int) -> None:
+    def __init__(self, size_bytes_max: int, on_waiting: Callable[[str], None]) -> None:
         self.size_bytes = 0
         self.waiting: dict[Lease, None] = {}
+        self.waiting_counts: Counter[str] = Counter()
+        self._on_waiting = on_waiting
+        self._is_full = False
+        """A request waits for the pool as a whole, not only for the share of its user or client."""
         self._size_bytes_max = size_bytes_max
         self._granted: dict[Lease, None] = {}
         self._held: dict[Hashable, int] = {}
@@ -78,6 +89,8 @@ class _Pool:
             self.grant(lease)
             return
         self.waiting[lease] = None
+        self.waiting_counts[lease.user] += 1
+        self._on_waiting(lease.user)
         if self._timer is None:
             self._check_stalls()
 
@@ -92,12 +105,24 @@ class _Pool:
             if held_bytes := self._held.pop(holder, 0) + size_bytes:
                 self._held[holder] = held_bytes
 
+    def _end_wait(self, lease: Lease) -> None:
+        del self.waiting[lease]
+        if count := self.waiting_counts.pop(lease.user) - 1:
+            self.waiting_counts[lease.user] = count
+        self._on_waiting(lease.user)
+
+    def _is_wanted(self, lease: Lease) -> bool:
+        """Whether a waiting request could use its memory."""
+        return self._is_full or lease.user in self.waiting_counts
+
     def remove(self, lease: Lease) -> None:
-        self.waiting.pop(lease, None)
+        if lease in self.waiting:
+            self._end_wait(lease)
         if lease in self._granted:
             del self._granted[lease]
             self._count(lease, -lease.size_bytes)
-            self._grant_waiting()
+            if self._is_wanted(lease):
+                self._grant_waiting()
         if self._timer is not None and not self.waiting:
             self._timer.cancel()
             self._timer = None
@@ -109,9 +134,10 @@ class _Pool:
         self._grant_waiting()
 
     def _grant_waiting(self) -> None:
+        self._is_full = False
         for waiter in list(self.waiting):
             if waiter in self.waiting and self._fits(waiter):
-                del self.waiting[waiter]
+                self._end_wait(waiter)
                 self.grant(waiter)
                 waiter.on_granted()
 
@@ -123,14 +149,21 @@ class _Pool:
         held_bytes = self._held.get(lease.client, 0)
         if held_bytes and 2 * (held_bytes + lease.size_bytes) > self._size_bytes_max:
             return False
-        return not self.size_bytes or self.size_bytes + lease.size_bytes <= self._size_bytes_max
+        if self.size_bytes and self.size_bytes + lease.size_bytes > self._size_bytes_max:
+            self._is_full = True
+            return False
+        return True
 
     def _check_stalls(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(STALL_CHECK_INTERVAL_MS / 1000, self._check_stalls)
         stalled = []
         for lease in self._granted:
+            if lease.skipped_checks and lease.is_arriving:
+                lease.skipped_checks -= 1
+                continue
+            lease.skipped_checks = MODEST_CHECKS_SKIPPED if lease.size_bytes <= MODEST_SIZE_BYTES_MAX else 0
             before, lease.checked_bytes = lease.checked_bytes, lease.received_bytes if lease.is_arriving else None
-            if before is None or not lease.is_arriving:
+            if before is None or not lease.is_arriving or not self._is_wanted(lease):
                 continue
             if (lease.received_bytes - before) * STALL_CHECKS_MAX < lease.size_bytes:
                 stalled.append(lease)
@@ -178,8 +211,16 @@ class RequestBudget:
         self.unauthenticated = UnauthenticatedPool(unauthenticated_bytes_max)
         self.evictions_total = 0
         """Connections and calls that were ended to free memory; counted by the ports."""
-        self._ordinary = _Pool(size_bytes_max * 3 // 8)
-        self._large = _Pool(size_bytes_max * 5 // 8)
+        self.crowded_users: set[str] = set()
+        """See `CROWDED_READ_BYTES`."""
+        self._ordinary = _Pool(size_bytes_max * 3 // 8, self._on_waiting)
+        self._large = _Pool(size_bytes_max * 5 // 8, self._on_waiting)
+
+    def _on_waiting(self, user: str) -> None:
+        if self._ordinary.waiting_counts[user] + self._large.waiting_counts[user] >= CROWD_COUNT:
+            self.crowded_users.add(user)
+        else:
+            self.crowded_users.discard(user)
 
     def resize(self, size_bytes_max: int) -> None:
         """Change the total. Requests keep the memory that they have been granted."""

@@ -1,13 +1,10 @@
 """What every client port promises. Each intended difference between the ports is stated where it is tested.
 
-The lane and gRPC ports have their own connection code. Their clients follow leaders, so a starting or isolated broker
-keeps them, and their slots have no shares. `test_request_memory.py` and `test_authentication.py` cover their memory
-before the login, unread responses and revocation.
+gRPC cannot run in the simulator; `test_grpc_port.py` has its clauses.
 """
 
 import asyncio
 import gc
-import inspect
 import re
 import weakref
 from contextlib import closing
@@ -16,108 +13,25 @@ import pytest
 from echo_carriers import Carrier, EchoRequest, echo_pb2_grpc
 from grpc import StatusCode
 from grpc.aio import AioRpcError
-from support.sim.port_clients import CLIENTS, DENIED, PASSWORD, RETRY, SERVED
+from support.sim.port_broker import KAFKA_IDLE_S, SLOTS, clause
+from support.sim.port_clients import DENIED, RETRY, SERVED
 
 from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.signatures import AccessKeySignatures
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.core.metadata.records import RemoveUserRecord, UserRecord
-from logcluster.core.rights import scram
+from logcluster.core.metadata.records import RemoveUserRecord
 from logcluster.model.errors import BrokerNotAvailable, Overloaded
 from logcluster.model.ids import Endpoint
 from logcluster.model.limits import MIB
-from logcluster.model.rights import User
-from logcluster.node.kafka import Kafka
 from logcluster.rpc.grpc_carrier import build_grpc_server
 from logcluster.rpc.lane.network import LaneOptions
-from logcluster.sim.world import World, WorldOptions
 
-PORTS = ("kafka", "amqp", "mqtt", "sqs")
-WITH_LOGIN = ("kafka", "amqp", "mqtt")
-SLOTS = 10
-KAFKA_IDLE_S = 20
-VERIFIER = scram.verifier_of(PASSWORD, scram.SHA_256, salt=bytes(16), iterations=4_096)
+WITH_LOGIN = ("kafka", "amqp", "mqtt", "lane")
 
 
-class Broker:
-    """A simulated broker with the users ann and bob."""
-
-    def __init__(self, port, secret_file, brokers):
-        settings = {f"{section}.connections_max": SLOTS for section in ("listeners", "mqtt", "sqs")}
-        settings["security.secret_file"] = str(secret_file)
-        serves = {f"serves_{port}": True} if port in PORTS else {}
-        self.port, self.world = port, World(1, WorldOptions(brokers=brokers, settings=settings, **serves))
-        self.node, self.access_keys = self.world.nodes[0], {"ann": ("key", "secret")}
-
-    async def start(self):
-        await self.world.start()
-        self.context = self.node.node.context
-        await self.until(lambda: self.context.image().feature_level == FEATURE_LEVEL_MAX)
-        for component in self.context.components:
-            if isinstance(component, Kafka):  # ten idle minutes take too long, even in virtual time
-                assert component.listener.rules.handshake_timeout_ms == 600_000
-                component.listener.rules = component.listener.rules._replace(handshake_timeout_ms=KAFKA_IDLE_S * 1_000)
-        pool = "delivery_buffers" if self.port in ("amqp", "mqtt") else "connection_buffers"
-        self.buffers, seals = self.context.pools[pool], self.context.authentication.seals
-        for name in ("ann", "bob"):
-            key = seals.new_key(name, name.upper(), 0)
-            self.access_keys[name] = key.key_id, seals.secret_of(name, key)
-            self.apply(UserRecord(user=User(name=name, verifiers=(VERIFIER,), is_super=True, access_keys=(key,))))
-
-    def apply(self, record):
-        loader, image = self.context.loader, self.context.image()
-        loader._replay._shared = None  # the controller's image lacks these records
-        self.node.process.call(loader._publish, *image.apply([record], offset=image.offset, term=image.term))
-
-    async def until(self, condition, timeout_s=10):
-        await self.world.wait(condition, timeout_ms=timeout_s * 1_000, what="the condition holds", poll_ms=100)
-
-    async def connect(self):
-        endpoint = getattr(self.node, f"{self.port}_endpoint")
-        return await self.world.network.connect("127.0.0.1", lambda: CLIENTS[self.port](self), endpoint)
-
-    async def attempt(self, *login):
-        return await (await self.connect()).log_in(*login)
-
-    async def session(self, user):
-        client = await self.connect()
-        assert await client.log_in(user) == SERVED
-        return client
-
-    def isolate(self):
-        for other in ("node-1", "node-2"):
-            self.world.cut("node-0", other)
-            self.world.cut(other, "node-0")
-
-
-def clause(ports=PORTS, *, brokers=1, starts=True):
-    """Run a coroutine in virtual time for each port. Its first argument is the broker."""
-
-    def decorate(script):
-        def test(port, tmp_path, **fixtures):
-            (secret_file := tmp_path / "secret").write_text("0123456789abcdef" * 3)
-            secret_file.chmod(0o600)
-            broker = Broker(port, secret_file, brokers)
-
-            async def main():
-                if starts:
-                    await broker.start()
-                try:
-                    await script(broker, **fixtures)
-                finally:
-                    for transport in list(broker.world.network._transports):
-                        if transport.source == "127.0.0.1":
-                            transport.abort()
-                    await asyncio.sleep(0.1)
-
-            broker.world.run(main)
-
-        names = ["port", "tmp_path", *list(inspect.signature(script).parameters)[1:]]
-        test.__signature__ = inspect.Signature([inspect.Parameter(n, inspect.Parameter.KEYWORD_ONLY) for n in names])
-        return pytest.mark.parametrize("port", ports)(test)
-
-    return decorate
+@pytest.fixture(autouse=True)
+def _small_lane_buffers(monkeypatch):
+    monkeypatch.setattr("logcluster.rpc.lane.server_connection.WRITE_BUFFER_SIZE_BYTES", 16_384)
 
 
 def raising(error):
@@ -125,6 +39,10 @@ def raising(error):
         raise error("try again later")
 
     return fail
+
+
+async def lane_server(broker):
+    return (await broker.session("bob")).transport.other._protocol.server
 
 
 def unsent_bytes(client):
@@ -153,7 +71,8 @@ async def test_unauthenticated_sockets_give_way_to_users(broker):
     ann = await broker.session("ann")
     silent = [await broker.connect() for _ in range(2 * SLOTS)]
     await broker.session("bob")
-    assert [client.is_closed for client in silent] == [True] * (SLOTS + 2) + [False] * (SLOTS - 2)
+    closed_count = 1 if broker.port == "lane" else SLOTS + 2  # on the lane they wait without a slot, and may be nodes
+    assert [client.is_closed for client in silent] == [True] * closed_count + [False] * (2 * SLOTS - closed_count)
     assert await ann.ping() == SERVED
 
 
@@ -171,7 +90,7 @@ async def test_a_client_keeps_its_slot_while_its_password_is_verified(broker):
 # Deadlines and memory
 
 
-@clause((*PORTS, "lane"))
+@clause()
 async def test_a_silent_client_is_closed(broker):
     timeout_s = {"kafka": KAFKA_IDLE_S, "lane": 5}.get(broker.port, 10)  # Kafka needs no handshake
     client = await broker.connect()
@@ -201,12 +120,22 @@ async def test_a_client_that_never_reads_is_not_read_and_then_closed(broker):
     assert client.transport.get_write_buffer_size() > 0
     assert 0 < unsent_bytes(client) <= broker.buffers.held_by("ann") < 3 * MIB
     assert await other.ping() == SERVED
+    if broker.port == "lane":  # an application may block its event loop, so it stays while its user has room
+        broker.buffers.add("ann", broker.buffers.share_bytes)
     await broker.until(lambda: client.is_closed, {"kafka": KAFKA_IDLE_S + 15, "sqs": 10}.get(broker.port, 75))
 
 
-@pytest.mark.parametrize("stalled", ["flood", "partial_request"])
 @clause()
-async def test_the_stalled_connections_of_a_user_share_one_bound(broker, stalled):
+async def test_the_stalled_connections_of_a_user_share_one_bound(broker):
+    await check_shared_bound(broker, "flood")
+
+
+@clause(("kafka", "amqp", "mqtt", "sqs"))  # the lane counts frames from 48 KiB: see `test_incomplete_requests.py`
+async def test_the_stalled_requests_of_a_user_share_one_bound(broker):
+    await check_shared_bound(broker, "partial_request")
+
+
+async def check_shared_bound(broker, stalled):
     async def stall(user):
         client = await broker.session(user)
         client.transport.pause_reading()
@@ -234,7 +163,7 @@ async def test_a_user_far_above_its_share_cannot_fill_another_socket(broker):
 
 
 @pytest.mark.parametrize("size", [700_000, 7])
-@clause(("amqp", "mqtt"))  # `test_kafka_request_memory.py` has Kafka's fetches; SQS responses do not wait
+@clause(("amqp", "mqtt"))  # `test_kafka_request_memory.py` has Kafka's fetches; the other ports do not push
 async def test_deliveries_wait_while_their_user_has_no_room(broker, size):
     ann, bob = await broker.session("ann"), await broker.session("bob")
     publish_to_ann, publish_to_bob = await ann.subscribe("a", size), await bob.subscribe("b", size)
@@ -399,7 +328,8 @@ async def test_an_isolated_broker_sends_its_clients_away(broker):
     client = await broker.session("ann")
     broker.isolate()
     await asyncio.sleep(9)
-    assert (await client.ping(), await broker.attempt("ann")) == (RETRY, RETRY)
+    expected = SERVED if broker.port == "lane" else RETRY  # nodes and operators need it, and its clients follow leaders
+    assert (await client.ping(), await broker.attempt("ann")) == (expected, expected)
 
 
 @pytest.mark.parametrize("error", [BrokerNotAvailable, Overloaded])
@@ -413,7 +343,8 @@ async def test_credentials_that_cannot_be_verified_now_are_not_denied(broker, mo
 
 @clause()
 async def test_the_connection_rate_asks_for_a_retry(broker):
-    broker.context.quotas.connected = raising(Overloaded)
+    owner = await lane_server(broker) if broker.port == "lane" else broker.context.quotas
+    owner.connected = raising(Overloaded)
     assert await broker.attempt("ann") == RETRY
 
 
@@ -427,10 +358,10 @@ async def test_an_interrupted_login_is_not_denied(broker, monkeypatch, event):
         broker.isolate()
     else:
         await broker.node.stop()
-    assert await asyncio.wait_for(login, 9) == RETRY
+    assert await asyncio.wait_for(login, 90 if broker.port == "lane" else 9) == RETRY
 
 
-@clause(("amqp", "mqtt"))  # Kafka clients have their own timeout
+@clause(("amqp", "mqtt", "lane"))  # Kafka clients have their own timeout
 async def test_a_login_that_takes_too_long_is_not_denied(broker, monkeypatch):
     monkeypatch.setattr(Authenticator, "verify_password", lambda *_, **__: asyncio.Event().wait())
     assert await broker.attempt("ann") == RETRY
@@ -442,29 +373,31 @@ async def test_a_login_that_takes_too_long_is_not_denied(broker, monkeypatch):
 @clause()
 async def test_a_shutdown_closes_every_connection_and_asks_for_a_retry(broker):
     client, silent = await broker.session("ann"), await broker.connect()
-    (listener,) = [listener for component in broker.context.components for listener in component.listeners()]
+    listeners = [listener for component in broker.context.components for listener in component.listeners()]
+    (listener,) = listeners or [await lane_server(broker)]
     await broker.node.process.spawn(listener.stop(1_000), name="stop")
     await broker.until(lambda: client.is_closed and silent.is_closed, 1)
-    assert bool(client.received) == (broker.port in {"amqp", "mqtt"})  # the others cannot speak first
+    assert bool(client.received) == (broker.port in {"amqp", "mqtt", "lane"})  # the others cannot speak first
     assert await client.ping() == RETRY
     with pytest.raises(ConnectionRefusedError):
         await broker.connect()
 
 
-@clause((*PORTS, "lane"))
+@clause()
 async def test_nothing_is_left_of_a_closed_connection(broker):
     clients = [await broker.connect()]
     clients[0].send(clients[0].partial_login)
-    if broker.port in PORTS:
-        clients += [await broker.session("ann"), await broker.connect()]
-        clients[1].transport.pause_reading()
-        clients[1].send(clients[1].flood)
-        await clients[2].log_in("ann", "wrong")
+    clients += [await broker.session("ann"), await broker.connect()]
+    clients[1].transport.pause_reading()
+    clients[1].send(clients[1].flood)
+    await clients[2].log_in("ann", "wrong")
     await asyncio.sleep(3)
     connections = [weakref.ref(client.transport.other._protocol) for client in clients]
     while clients:
         clients.pop().transport.abort()
     await asyncio.sleep(15)
+    process = broker.node.process
+    process.tasks = [task for task in process.tasks if not task.done()]  # the simulator keeps them for a while
     gc.collect(0)  # the collector is off in a simulation, so all its objects are young
     assert not any(connection() for connection in connections)
     assert (broker.buffers.used_bytes, broker.context.request_budget.unauthenticated.size_bytes) == (0, 0)

@@ -12,9 +12,9 @@ from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import ClusterAuthorizationFailed, Overloaded
 from logcluster.model.ids import Endpoint
 from logcluster.model.limits import KIB, MIB
-from logcluster.rpc import grpc_intake, request_budget
+from logcluster.rpc import grpc_intake, grpc_shares, request_budget
 from logcluster.rpc.grpc_callers import GrpcCallers
-from logcluster.rpc.grpc_carrier import build_grpc_server
+from logcluster.rpc.grpc_carrier import build_grpc_server, grpc_channel
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane import frames, server_connection
 from logcluster.rpc.lane.network import LaneOptions
@@ -286,3 +286,50 @@ async def test_a_call_without_a_task_keeps_its_memory_until_it_is_answered():
         assert world.budget.size_bytes == 0
     finally:
         await world.close()
+
+
+def with_shares(world):
+    shares = world.servers[0].shares
+    shares.buffers, shares.has_shares = Pool("buffers", 5 * MIB), lambda: True
+    return shares
+
+
+@only("grpc")
+@pytest.mark.parametrize("method", ["Unary", "Expand"])
+async def test_unread_grpc_responses_count_for_their_user(world, monkeypatch, method):
+    def ask(user):
+        """The client's window stays small until it reads."""
+        world.channels.append(channel := grpc_channel(world.endpoint, options=[("grpc.http2.bdp_probe", 0)]))
+        request = EchoRequest(payload=bytes(MIB), count=1).SerializeToString()
+        return channel.unary_stream(f"{SERVICE}/{method}")(request, metadata=[("authorization", user)], timeout=30)
+
+    monkeypatch.setattr(grpc_shares, "STALL_CHECK_INTERVAL_MS", 10)
+    pool = with_shares(world).buffers
+    bob, *calls = [ask(user) for user in ("bob", "ann", "ann")]
+    await until(lambda: pool.used_bytes > 3 * MIB)
+    calls.append(ask("ann"))
+    await until(lambda: world.budget.evictions_total)
+    assert (world.budget.evictions_total, pool.held_by("ann") // MIB) == (1, 2)
+    assert len(await bob.read()) > MIB
+    for call in calls:
+        call.cancel()
+    await until(lambda: not pool.used_bytes)
+    pool.add("ann", 6 * MIB)
+    error = await error_of(ask("ann").read())
+    assert "dropped" in error.message and error.retriable and not error.definite
+
+
+@only("grpc")
+async def test_one_user_cannot_take_all_running_grpc_calls(world):
+    def ask(user, behaviour=""):
+        return stub.Unary(EchoRequest(behaviour=behaviour), metadata=[("authorization", user)], timeout=30)
+
+    shares, stub = with_shares(world), world.stub(world.endpoint)
+    shares._free_calls = shares._calls_max = 3
+    calls = [ask("ann", "wait") for _ in range(2)]
+    await until(lambda: world.servicer.running == 2)
+    assert isinstance(await error_of(ask("ann")), Overloaded)
+    await ask("bob")
+    for call in calls:
+        call.cancel()
+    await until(lambda: shares._free_calls == 3)

@@ -35,6 +35,7 @@ from logcluster.model.errors import (
     RequestError,
 )
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, ConnectionDescription
+from logcluster.rpc.request_budget import CROWDED_READ_BYTES
 
 CLOSE_OK_TIMEOUT_MS: Final = 3_000
 
@@ -77,7 +78,11 @@ class AmqpConnection(ClientConnection):
 
     def get_buffer(self, sizehint: int) -> memoryview:
         space = self.listener.space
-        return space if self._open is not None else space[: handshake.HANDSHAKE_FRAME_BYTES_MAX]
+        if self._open is None:
+            return space[: handshake.HANDSHAKE_FRAME_BYTES_MAX]
+        if self.user in self.listener.budget.crowded_users:
+            return space[: self._open.memory.awaited_bytes + CROWDED_READ_BYTES]
+        return space
 
     def buffer_updated(self, nbytes: int) -> None:
         self.socket.has_received = True
@@ -90,7 +95,8 @@ class AmqpConnection(ClientConnection):
             self.account()
 
     def input_bytes(self) -> int:
-        return self._intake.reader.buffered_bytes + (0 if self._open is None else self._open.memory.unreserved_bytes)
+        buffered_bytes = self._intake.reader.buffered_bytes
+        return buffered_bytes if self._open is None else self._open.memory.unreserved_bytes(buffered_bytes)
 
     def _on_header(self, data: bytes) -> None:
         self._header += data
@@ -163,6 +169,8 @@ class AmqpConnection(ClientConnection):
     def on_drained(self) -> None:
         if self._is_dropped:
             self._disconnect()
+        elif (context := self._open) is not None and not self._is_ending:
+            context.memory.cover(self._intake.reader.buffered_bytes, context.frame_bytes_max)
 
     def _on_stray_frame(self, kind: int, number: int, payload: bytes) -> None:
         """Handle a frame for which there is no open channel."""
@@ -324,6 +332,7 @@ class AmqpConnection(ClientConnection):
             if context.held_bytes and self.socket.is_full:
                 for channel in list(self._channels.values()):
                     channel.commands.consumers.check()
+            context.memory.set_reading(self.socket.is_reading)
             had, self._had_virtual_host = self._had_virtual_host, context.session.has_virtual_host
             if had and not self._had_virtual_host:
                 self.force_close(f"vhost '{context.session.virtual_host}' is deleted")
@@ -386,6 +395,8 @@ class AmqpConnection(ClientConnection):
         if self._header == PROTOCOL_HEADER:
             self.socket.send(_SHUTDOWN.close_frame(0, NO_METHOD))
         self._is_ending = self._is_finished = True
+        if self._open is not None:
+            self._open.memory.uncover()
         self._close_channels()
         self._disconnect()
 
@@ -441,6 +452,7 @@ class AmqpConnection(ClientConnection):
             return
         context.is_ending = True
         context.gate.end()
+        context.memory.uncover()
         for channel in list(self._channels.values()):
             channel.finish()
         self.listener.scope.spawn(self._finish(context, farewell), name="close")

@@ -332,6 +332,7 @@ class ClientConnection(LaneProtocol, ABC):
     def on_stalled(self) -> None:
         """The callback for `RequestBudget.reserve`."""
         self.listener.budget.evictions_total += 1
+        self._keeps_output = bool(self._delivery_samples and self.socket.unsent_bytes())
         self.refuse(Cause.STALLED, STALLED)
 
     # Deadlines and the end

@@ -31,7 +31,7 @@ from logcluster.broker.authentication.identity import Identity, Peer
 from logcluster.model.errors import AuthenticationFailed, LogClusterError, Overloaded
 from logcluster.rpc.callers import CLIENT_ID_LENGTH_MAX
 from logcluster.rpc.lane.connection import write_parts
-from logcluster.rpc.request_budget import Lease
+from logcluster.rpc.request_budget import CROWDED_READ_BYTES, Lease
 from logcluster.runtime.cpu_time import CpuTimer
 from logcluster.runtime.eager_task import EagerTask
 from logcluster.runtime.event_log import get_logger
@@ -133,6 +133,8 @@ class KafkaConnection(ClientConnection):
         self._throttle.delay(wait_ms)
 
     def get_buffer(self, sizehint: int) -> memoryview:
+        if self.user in self.listener.budget.crowded_users and not self._reader.large_size_bytes:
+            return self._reader.buffer()[:CROWDED_READ_BYTES]
         return self._reader.buffer()
 
     def buffer_updated(self, nbytes: int) -> None:

@@ -20,7 +20,7 @@ from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, S
 from logcluster.rpc.lane.network import WRITE_BUFFER_SIZE_BYTES
 from logcluster.rpc.lane.unsent_output import UnsentOutput
 from logcluster.rpc.large_requests import UNPARSED
-from logcluster.rpc.request_budget import EVICTED, STALLED, Lease
+from logcluster.rpc.request_budget import CROWDED_READ_BYTES, EVICTED, STALLED, Lease
 from logcluster.wire.grpc_details import SIZE_DETAILS
 from logcluster.wire.status import status_from_error
 
@@ -203,6 +203,12 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self.on_control_frame(kind, payload)
 
     # Large frames.
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        crowded = self.server.budget.crowded_users
+        if crowded and self.caller.principal in crowded and not self._has_large_frame and not self._is_node():
+            return self._decoder.buffer()[:CROWDED_READ_BYTES]
+        return self._decoder.buffer()
 
     def on_large_frame(self) -> None:
         decoder = self._decoder

@@ -10,13 +10,16 @@ from datetime import UTC, datetime
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from grpc import StatusCode
 
 from logcluster.api.amqp import methods
 from logcluster.api.amqp.methods import Basic, Channel, Connection, Queue
 from logcluster.core.amqp.frames import PROTOCOL_HEADER, content_frames
 from logcluster.core.mqtt.codec import packets
 from logcluster.core.mqtt.codec.encoding import encode
+from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.frames import encode_preface
+from logcluster.wire.gen.logcluster.v1.authentication_pb2 import AuthenticateRequest
 from support.amqp_socket import publish_frames
 from support.kafka.kafka_wire import frame
 
@@ -194,10 +197,51 @@ class SqsClient(PortClient):
         return SERVED if head[9:12] == b"200" else RETRY if head[9:10] == b"5" or b"Throttled" in body else DENIED
 
 
-class LaneClient(PortClient):
-    """It never completes its preface."""
+def conclusion_of(code):
+    """Of a status of the lane or gRPC."""
+    retried = {StatusCode.UNAVAILABLE, StatusCode.RESOURCE_EXHAUSTED}
+    return SERVED if code is StatusCode.OK else RETRY if code in retried else DENIED
 
-    partial_login = encode_preface(stream_credit_bytes=1 << 20, frame_size_bytes_max=1 << 20)[:-1]
+
+def lane_call(call_id, message=b"", name="MetadataService/GetMetadata"):
+    """Without a message, it opens a stream."""
+    opening = frames.encode_open(
+        call_id=call_id, method_id=len(name), name=f"/logcluster.v1.{name}", deadline_ms=0, metadata=b"",
+        message_size=None if message is None else len(message),
+    )  # fmt: skip
+    return opening + (message or b"")
+
+
+class LaneClient(PortClient):
+    _greeting = encode_preface(stream_credit_bytes=1 << 20, frame_size_bytes_max=1 << 20)
+    _greeting += lane_call(1, None, "AuthenticationService/Authenticate")
+    partial_login = _greeting + lane_call(2, bytes(10_000))
+    partial_request = lane_call(2, bytes(12_000))[:10_000]
+    flood = lane_call(2, name="?" * 200) * 500
+    _call_ids = itertools.count(3)
+
+    async def _outcome(self, call_id):
+        while True:
+            size, number, kind = frames.FRAME_HEADER.unpack(await self.read(frames.FRAME_HEADER.size))
+            payload = await self.read(size)
+            if number == call_id and kind == frames.ANSWER:
+                return SERVED
+            if number == call_id and kind == frames.STATUS:
+                return conclusion_of(list(StatusCode)[payload[0]])
+            if kind == frames.GOAWAY:
+                self.transport.close()
+                return RETRY
+
+    async def _log_in(self, user, password):
+        request = AuthenticateRequest(mechanism="PLAIN", message=f"\0{user}\0{password}".encode())
+        self.send(self._greeting + frames.encode_frame(frames.MESSAGE, 1, request.SerializeToString()))
+        await self.read(frames.PREFACE.size)
+        outcome = await self._outcome(1)
+        return None if outcome == SERVED else outcome
+
+    async def _ping(self):
+        self.send(lane_call(call_id := next(self._call_ids)))
+        return await self._outcome(call_id)
 
 
 CLIENTS = {"kafka": KafkaClient, "amqp": AmqpClient, "mqtt": MqttClient, "sqs": SqsClient, "lane": LaneClient}

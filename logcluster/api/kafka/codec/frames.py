@@ -12,7 +12,7 @@ from logcluster.rpc.lane.frames import grown
 SIZE: Final = Struct(">i")
 SPACE_SIZE_BYTES: Final = 256 * 1024
 """What is read at once; shared by all connections of a listener."""
-LARGE_FRAME_SIZE_BYTES: Final = 64 * 1024
+LARGE_FRAME_SIZE_BYTES: Final = 32 * 1024
 """From here on the rest of a frame is read straight into its own buffer."""
 GROWTH_SIZE_BYTES: Final = 4 * MIB
 """A buffer gets so much more room when it is full: who only announces a large frame costs no more."""
