@@ -4,9 +4,10 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from support.sim.teams import with_teams
+from support.sim.teams import ANN, with_teams
 
 from logcluster.broker.coordinators import shard_leader
+from logcluster.broker.coordinators.shares import charge_to, current_user
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
 
@@ -46,3 +47,11 @@ async def test_a_user_leaves_room_for_others_even_if_it_cancels_its_requests(tea
         leader.resume()
         await asyncio.sleep(0.1)
     assert teams.nodes[0].node.context.pools.refusals["coordinator_pending_requests"]
+
+
+async def test_background_work_that_a_request_starts_is_not_charged_to_its_user():
+    async def background():
+        return current_user()
+
+    charge_to(ANN)
+    assert (current_user(), await asyncio.create_task(background())) == ("ann", "")
