@@ -407,6 +407,10 @@ class QueueWorker:
             return Acquisition(parts)
         return Acquisition(parts, quotas.fetched(caller, sum(part.size_bytes for part in parts)))
 
+    async def pause(self, wait_ms: int) -> None:
+        """Wait as long as an `acquire` that finds no records."""
+        await self._queues.environment.clock.sleep_ms(min(max(wait_ms, 0), DEADLINE_MS_MAX))
+
     def _still_allowed(self, taken: list[Taken]) -> list[Taken]:
         """Give back what the worker lost the right to while it waited."""
         may, caller = self._access.may, self.caller

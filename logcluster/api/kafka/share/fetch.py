@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
-from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import Request, Served
+from logcluster.api.kafka.share.errors import acknowledge_error_code, fetch_error_code, session_error_code
 from logcluster.api.kafka.share.records import acknowledged, acquired_ranges, settlements
 from logcluster.api.kafka.share.sessions import FINAL_EPOCH, OPENING_EPOCH, ShareSession, ShareSessions
 from logcluster.broker.queues.responses import AcquiredPart, Limits
@@ -25,6 +25,7 @@ from logcluster.model.errors import (
     InvalidQueueSessionEpoch,
     InvalidRecordState,
     InvalidRequest,
+    LimitExceeded,
     LogClusterError,
     QueueSessionNotFound,
     StaleEpochError,
@@ -35,7 +36,7 @@ from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 from logcluster.model.rights import AclOperation
 
-SHARE_FETCH: Final = MessageApi("ShareFetch", (1, 2))
+SHARE_FETCH: Final = MessageApi("ShareFetch", (1, 2), code_of=session_error_code)
 SHARE_ACKNOWLEDGE: Final = MessageApi("ShareAcknowledge", (1, 2))
 REFUSED_WAIT_MS_MAX: Final = 100
 """For records, when the client has to be told of partitions that are not here."""
@@ -73,7 +74,11 @@ class ShareFetchRequests:
             session = self._sessions.next(group, member_id, epoch)
         if epoch == FINAL_EPOCH:
             return self._fetched(worker, message, (), await self._end(session, worker, message, batches), {}, batches)
-        self._change(session, worker, message)
+        try:
+            self._change(session, worker, message)
+        except LimitExceeded:
+            await worker.pause(message.max_wait_ms)  # the consumer retries without a backoff
+            raise
         settled = self._settle(worker, message, batches)
         refused = self._refused(session, worker.check_partition)
         parts, throttle_ms = await self._acquire(session, worker, message, refused)
@@ -104,7 +109,7 @@ class ShareFetchRequests:
             key: kind.PartitionData(
                 partition_index=key.partition,
                 current_leader=kind.PartitionData.LeaderIdAndEpoch(**self._leader(key, errors)),
-                **_told(errors.get(key)),
+                **_told(errors.get(key), acknowledge_error_code),
             )
             for key in batches
         }
@@ -230,8 +235,8 @@ class ShareFetchRequests:
                 current_leader=data.LeaderIdAndEpoch(**self._leader(key, all_errors)),
                 records=b"" if part is None else part.batches,
                 acquired_records=[data.AcquiredRecords(**one._asdict()) for one in ranges],
-                **_told(refused.get(key)),
-                **_told(errors.get(key), "acknowledge_"),
+                **_told(refused.get(key), fetch_error_code),
+                **_told(errors.get(key), acknowledge_error_code, "acknowledge_"),
             )
         return self._answer(SHARE_FETCH, kind, worker, told, all_errors)
 
@@ -265,7 +270,7 @@ class ShareFetchRequests:
         return {"leader_id": leader_id, "leader_epoch": registration.leader_epoch}
 
 
-def _told(error: LogClusterError | None, prefix: str = "") -> dict[str, Any]:
+def _told(error: LogClusterError | None, code_of: Callable[[LogClusterError], int], prefix: str = "") -> dict[str, Any]:
     """The fields for an error, if there is one."""
     if error is None:
         return {}
@@ -273,4 +278,4 @@ def _told(error: LogClusterError | None, prefix: str = "") -> dict[str, Any]:
     message = (
         message_without_name(error, AclOperation.READ) if isinstance(error, TopicAuthorizationFailed) else error.message
     )
-    return {f"{prefix}error_code": error_code(error), f"{prefix}error_message": message}
+    return {f"{prefix}error_code": code_of(error), f"{prefix}error_message": message}

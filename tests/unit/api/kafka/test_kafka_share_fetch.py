@@ -17,11 +17,15 @@ from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.api.kafka.share.fetch import SHARE_ACKNOWLEDGE, SHARE_FETCH, ShareFetchRequests
 from logcluster.model.errors import (
+    BrokerNotAvailable,
     InvalidQueueSessionEpoch,
     InvalidRecordState,
     InvalidRequest,
+    LeaderNotAvailable,
+    LimitExceeded,
     NotLeaderOrFollower,
     QueueSessionNotFound,
+    RequestTimedOut,
     UnknownTopicId,
 )
 from logcluster.model.external import ExternalAddress
@@ -386,3 +390,28 @@ async def test_a_leader_that_may_have_been_replaced_sends_an_idle_member_away() 
             assert await member.values() == [b"a"]
             assert (await member.fetch()).error_code == NotLeaderOrFollower.code
             assert await member.values(max_wait_ms=0) == []
+
+
+@in_virtual_time
+async def test_a_member_at_its_share_is_told_after_its_wait_to_open_another_session() -> None:
+    async with ShareBroker() as broker:
+        broker.produce(b"a")
+        pool, began_ms = broker.queues.environment.pools["queue_workers"], broker.clock.monotonic_ms()
+        pool.add(CALLER.principal, pool.bytes_max)
+        assert (await Member(broker).fetch(max_wait_ms=500)).error_code == 133
+        assert broker.clock.monotonic_ms() - began_ms >= 500
+        pool.add(CALLER.principal, -pool.bytes_max)
+        assert await Member(broker).values() == [b"a"]
+
+
+@pytest.mark.parametrize("error", [LimitExceeded, LeaderNotAvailable, BrokerNotAvailable])
+@in_virtual_time
+async def test_a_temporary_error_of_a_partition_has_a_code_that_java_retries(error: type[Exception]) -> None:
+    async with ShareBroker() as broker:
+        broker.produce(b"a")
+        member = Member(broker)
+        await member.values()
+        with patch.object(broker.queues, "settle", side_effect=LimitExceeded("full")):
+            assert await member.acknowledge((0, 0, [ACCEPT])) == RequestTimedOut.code
+        with patch.object(broker.queues, "leadership", side_effect=error("later")):
+            assert (await member.fetch()).error_code == NotLeaderOrFollower.code
