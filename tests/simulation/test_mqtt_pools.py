@@ -308,6 +308,20 @@ async def test_retained_messages_have_a_share_until_they_are_deleted_or_expire(c
     assert not await device.publish("more", bytes(9_000), retain=True)
 
 
+@with_users()
+async def test_a_few_retained_messages_stop_counting_when_they_are_deleted_or_expire(cluster):
+    device, pool = await cluster.connect("device"), cluster.pools["mqtt_retained"]
+    await device.publish("brief", bytes(1_000), retain=True, properties=Properties(expiry_s=45))
+    await device.publish("deleted", bytes(5_000), retain=True)
+    await cluster.world.sleep_ms(22_000)
+    assert pool.used_bytes > 6_000
+    await device.publish("deleted", b"", retain=True)
+    await cluster.world.sleep_ms(22_000)
+    assert 1_000 < pool.used_bytes < 2_000
+    await cluster.world.sleep_ms(22_000)
+    assert not pool.used_bytes
+
+
 @with_users({"retained": 20_000})
 async def test_small_retained_messages_and_wills_have_a_bounded_overdraft(cluster):
     async def retain(topic, size, **options):

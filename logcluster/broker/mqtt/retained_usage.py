@@ -13,6 +13,10 @@ from logcluster.model.limits import KIB
 from logcluster.runtime.scope import TaskScope
 
 INTERVAL_MS: Final = 1_000
+IDLE_INTERVALS: Final = 10
+"""Without new messages, sizes that cannot refuse one are read this many times less often."""
+LINGER_INTERVALS: Final = 30
+"""The shard measures a message only at its next scan."""
 SMALL_BYTES: Final = 1 * KIB
 """Messages up to this size usually replace a device's status, so they may overdraw the pool."""
 
@@ -24,11 +28,12 @@ class RetainedUsage:
         self._clock, self._retained, self._scope = environment.clock, retained, scope
         self._pool = environment.pools["mqtt_retained"]
         self._account = self._pool.account()
-        self._is_wanted = self._is_polling = False
+        self._idle_count = 0
+        self._is_polling = False
 
     def check(self, user: str, size_bytes: int, *, is_will: bool) -> None:
         """Raise `MqttError` unless the user may retain another message."""
-        self._is_wanted = True
+        self._idle_count = 0
         if not self._is_polling and not self._scope.is_closed:
             self._is_polling = True
             self._scope.spawn(self._poll(), name="retained-usage")
@@ -42,13 +47,14 @@ class RetainedUsage:
         return excess_bytes < pool.bytes_max // (2 if is_will else 4)
 
     async def _poll(self) -> None:
-        # Sizes that could refuse a message must not become stale.
-        while self._is_wanted or self._pool.used_bytes > self._pool.bytes_max // 4:
-            self._is_wanted = False
+        pool = self._pool
+        while pool.used_bytes or self._idle_count <= LINGER_INTERVALS:
+            is_due = self._idle_count % IDLE_INTERVALS == 0 or pool.used_bytes > pool.bytes_max // 4
+            self._idle_count += 1
             with suppress(LogClusterError):
-                if sizes := await self._retained.usage():
+                if is_due and (sizes := await self._retained.usage()):
                     self._account.close()
-                    self._account = self._pool.account()
+                    self._account = pool.account()
                     for user, size_bytes in sizes.items():
                         self._account.add(user, size_bytes)
             await self._clock.sleep_ms(INTERVAL_MS)
