@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from logcluster.broker.queues.environment import Environment
+from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.ports import WriteBatches
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues import read_ahead
@@ -29,13 +30,19 @@ def loaded_size_bytes(group: str, replica: Replica) -> int:
 class QueueBudget:
     """The charges of one queue partition. While it has a `reached_limit`, it is the `AppendGuard` of its own topic.
 
+    In any other topic it refuses only its owner, so that a reader cannot stop the producers of other users.
+
     Args:
         consumer: returns the group's first consumer, who owns the queue unless the catalog knows its creator.
     """
 
-    def __init__(self, group: str, replica: Replica, environment: Environment, consumer: Callable[[], str]) -> None:
+    def __init__(
+        self, group: str, leadership: Leadership, environment: Environment, consumer: Callable[[], str]
+    ) -> None:
         self.reached_limit = ""
-        self._replica = replica
+        self._group = group
+        self._leadership = leadership
+        self._replica = replica = leadership.replica
         self._environment = environment
         self._consumer = consumer
         self._records, self._workers = environment.pools["queue_records"], environment.pools["queue_workers"]
@@ -62,6 +69,7 @@ class QueueBudget:
     def close(self) -> None:
         self._add(-1)
         self.reached_limit, self._consumer = "", str
+        self._refuse_owner(is_refused=False)
 
     def charge(self, core: QueuePartitionState, indexes_bytes: int) -> None:
         """Bring the pool and the queue's pressure up to date."""
@@ -89,6 +97,13 @@ class QueueBudget:
             self.reached_limit = WAITING_LIMIT
         else:
             self.reached_limit = ""
+        # Without parking, the limit is so low that ordinary backlogs reach it.
+        is_served = core.parking.is_enabled and (core.has_sessions or core.leases.key)
+        self._refuse_owner(is_refused=bool(self.reached_limit and self._loaded_bytes and is_served))
+
+    def _refuse_owner(self, *, is_refused: bool) -> None:
+        others = tuple(one for one in self._leadership.full_queues if one is not self)
+        self._leadership.full_queues = (*others, self) if is_refused else others
 
     def append(self, batches: Sequence[NewBatch], write: WriteBatches) -> Sequence[QueueFull]:
         return [self.hindrance() for _ in batches]
@@ -97,7 +112,7 @@ class QueueBudget:
         limit, replica = self.reached_limit or WAITING_LIMIT, self._replica
         self._environment.pools.report(limit, self.owner)
         return QueueFull(
-            f"too many records wait in the queue of partition {replica.topic_partition}: `{limit}` is reached",
+            f"too many records wait in queue {self._group!r} of {replica.topic_partition}: `{limit}` is reached",
             hint="send again when some of them are finished, or purge the queue",
             topic=replica.topic,
             partition=replica.index,

@@ -107,7 +107,7 @@ class QueuePartitionDriver:
         self.pin: tuple[str, str] | None = None
         self.held_back: tuple[int, int] | None = None
         self.credit = credit
-        self.budget = QueueBudget(group, replica, environment, consumer)
+        self.budget = QueueBudget(group, leadership, environment, consumer)
         self._charged_position = 0
         self.changed = Signal()
         self._environment = environment

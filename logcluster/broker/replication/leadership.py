@@ -20,6 +20,7 @@ from logcluster.broker.replication.ports import (
     Appended,
     AppendGuard,
     FollowerSubscription,
+    FullQueue,
     LeaderTier,
     PartitionHost,
     StateMachine,
@@ -70,6 +71,7 @@ class Leadership(Role[int]):
     __slots__ = (
         "_host",
         "_start_committed",
+        "full_queues",
         "guard",
         "is_being_deleted",
         "is_over",
@@ -94,6 +96,7 @@ class Leadership(Role[int]):
         """By follower id."""
         self.machines: list[StateMachine] = []
         self.guard: AppendGuard | None = None
+        self.full_queues: tuple[FullQueue, ...] = ()
         self.is_being_deleted = False
         """A deletion relies on the queue's being empty or unused, so it takes no record and no worker."""
         self.tier: LeaderTier | None = None

@@ -158,6 +158,15 @@ class Appended(NamedTuple):
 WriteBatches = Callable[[Sequence[NewBatch]], Sequence[Appended]]
 
 
+class FullQueue(Protocol):
+    """A queue that refuses the new batches of its owner."""
+
+    owner: str
+
+    def hindrance(self) -> LogClusterError:
+        """Report a refusal, and return its error."""
+
+
 class AppendGuard(Protocol):
     """Can refuse new batches of clients. It never sees the retry of a batch that is in the log."""
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -22,9 +23,9 @@ from logcluster.broker.requests.batch_keys import check_keys
 from logcluster.broker.requests.batch_times import AHEAD_WARNING_MS, AheadWarnings, plain_times, settle_times
 from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.model.caller import Caller
-from logcluster.model.errors import LogClusterError, NotEnoughReplicas
+from logcluster.model.errors import LogClusterError, NotEnoughReplicas, OutOfOrderSequenceNumber
 from logcluster.model.limits import KIB
-from logcluster.record.header import NewBatch
+from logcluster.record.header import BatchHeader, NewBatch
 from logcluster.record.header_filter import HeaderFilter
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
@@ -44,6 +45,7 @@ class Call(Protocol):
     """The request that contained a batch; see `produce.ProduceCall`."""
 
     acks_all: bool
+    caller: Caller
     count: int
     deadline_ms: int
     report: Callable[[Any, Any, LogClusterError | None], None]
@@ -150,6 +152,8 @@ class AppendBatcher:
                 if leadership is None or leader_epoch is not None:
                     leadership = partition.require_leader(leader_epoch)
                 batch, header, times, keys = checked
+                if leadership.full_queues:
+                    _check_queues(leadership, call.caller, header)
                 if keys is not None:
                     check_keys(partition.replica, header, keys)
                 if times[0] >= oldest_ms_min and header.max_timestamp_ms == times[1] <= newest_ms_max:
@@ -179,6 +183,16 @@ class AppendBatcher:
             members.append((call, part))
         if leadership is not None and members:
             _append_together(leadership, batches, members, self._end_turn if is_last else None)
+
+
+def _check_queues(leadership: Leadership, caller: Caller, header: BatchHeader) -> None:
+    """Refuse a new batch if its producer owns a full queue. A broker's own writes may already be confirmed."""
+    with suppress(OutOfOrderSequenceNumber):  # it may follow a refused batch
+        if caller.is_node or leadership.replica.holds(header):
+            return
+    for queue in leadership.full_queues:
+        if queue.owner == caller.principal:
+            raise queue.hindrance()
 
 
 def _is_new(partition: Partition) -> bool:

@@ -27,7 +27,7 @@ class Pressure(IntEnum):
     SHORT = 2
     """Park early, and take more records into memory only while few are there."""
     EXHAUSTED = 3
-    """Read nothing that may have to be parked."""
+    """Read on only while hardly anything more has to be parked."""
 
 
 def pressure_on(pool: Pool, user: str, queue_bytes: int) -> Pressure:

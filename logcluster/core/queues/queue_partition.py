@@ -297,7 +297,7 @@ class QueuePartitionState:
         return self._read_ahead.pressure
 
     def set_pressure(self, pressure: Pressure) -> None:
-        self._read_ahead.pressure = pressure
+        self._read_ahead.set_pressure(pressure)
         if self.priorities is not None:
             self.priorities.pressure = pressure
 

@@ -18,7 +18,7 @@ KEPT_COUNT_MAX: Final = 100_000
 PARKED_SIZE_BYTES_MAX: Final = 48 * MIB
 """The same for the memory of parked records."""
 PARKED_SIZE_BYTES_MIN: Final = 32 * KIB
-"""Replaces that limit when the owner's memory is exhausted."""
+"""A queue may park this much more after its owner's memory is exhausted."""
 THROTTLED_COUNT: Final = 100
 """A queue may have this many records in memory, however much its owner holds."""
 OPEN_COUNT_MIN: Final = 1_000
@@ -56,6 +56,7 @@ class ReadAhead:
         "_fresh",
         "_in_flight_count_max",
         "_locks",
+        "_parked_size_bytes_max",
         "_pause_ms",
         "_start_offset",
         "_start_since_ms",
@@ -68,6 +69,7 @@ class ReadAhead:
         self._backlog = backlog
         self._locks = locks
         self.pressure = Pressure.NONE
+        self._parked_size_bytes_max = PARKED_SIZE_BYTES_MAX
         self.set_in_flight_count_max(in_flight_count_max)
         self._start_offset = -1
         self._start_since_ms = 0
@@ -85,15 +87,20 @@ class ReadAhead:
         self._in_flight_count_max = count
         self.open_count_max = max(count, OPEN_COUNT_MIN)
 
+    def set_pressure(self, pressure: Pressure) -> None:
+        """What is already parked does not stop a queue: records that succeed at once need no further memory."""
+        self.pressure = pressure
+        if pressure is Pressure.EXHAUSTED:
+            allowed_bytes = self._backlog.parked.size_bytes + PARKED_SIZE_BYTES_MIN
+            self._parked_size_bytes_max = min(self._parked_size_bytes_max, allowed_bytes)
+        else:
+            self._parked_size_bytes_max = PARKED_SIZE_BYTES_MAX
+
     @property
     def is_full(self) -> bool:
         """Whether the queue can set no more records aside."""
         parked = self._backlog.parked
-        if parked.count:
-            is_exhausted = self.pressure is Pressure.EXHAUSTED
-            if parked.size_bytes >= (PARKED_SIZE_BYTES_MIN if is_exhausted else PARKED_SIZE_BYTES_MAX):
-                return True
-        return self.has_many_tracked
+        return (parked.count > 0 and parked.size_bytes >= self._parked_size_bytes_max) or self.has_many_tracked
 
     @property
     def is_short_of_memory(self) -> bool:

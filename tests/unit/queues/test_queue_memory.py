@@ -107,15 +107,16 @@ def test_less_is_read_ahead_under_pressure():
     assert bench.queue.room()
 
 
-def test_an_exhausted_queue_parks_no_more():
+def test_an_exhausted_queue_reads_on_until_it_has_parked_a_little_more():
     core = Bench([], order="none").queue
     core.parking.is_enabled = True
-    core.set_pressure(Pressure.SHORT)
-    offsets = range(0, 50_000, 500)
-    core.add(offsets, [None] * 100, next_offset=50_000, delays=[(offset, 10**9, 0) for offset in offsets])
-    assert core.room()
-    core.set_pressure(Pressure.EXHAUSTED)
-    assert not core.room()
+    has_room = []
+    for pressure, pages in [(Pressure.SHORT, 100), *[(Pressure.EXHAUSTED, 20)] * 2, (Pressure.SHORT, 1)]:
+        core.set_pressure(pressure)
+        offsets = range(core.read_offset, core.read_offset + 512 * pages, 512)
+        core.add(offsets, [None] * pages, next_offset=offsets.stop, delays=[(offset, 10**9, 0) for offset in offsets])
+        has_room.append(core.room() > 0)
+    assert has_room == [True, True, False, True]
 
 
 def test_priorities_are_scanned_less_far_under_pressure():
