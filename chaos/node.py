@@ -25,6 +25,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 
 from chaos.control import ControlServer
@@ -38,6 +39,7 @@ from chaos.node_store import JournalStore
 from chaos.node_transport import LinkNetwork
 from chaos.parents import die_with_parent
 from logcluster.config import NodeConfig, load
+from logcluster.model import probes
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
@@ -116,6 +118,7 @@ def run(
         ValueError: there is no such ablation.
     """
     logs.configure(level=config.log.level, format_name=config.log.format, node_id=config.node.id)
+    probes.observe(cache(lambda name: log.info("probe_reached", probe=name)))
     process.tune_memory()
     process.raise_open_files_limit()
     failpoints.install_from_text(os.environ.get(failpoints.ENVIRONMENT_VARIABLE, ""), block_ms=block_ms)

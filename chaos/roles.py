@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from chaos.workloads.amqp import TOPIC_PREFIX as AMQP_TOPIC_PREFIX
-from chaos.workloads.sqs.queues import TOPIC_PREFIX as SQS_TOPIC_PREFIX
+from chaos.workloads.sqs.queues import STANDARD_TOPIC, TOPIC_PREFIX as SQS_TOPIC_PREFIX
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +147,7 @@ ROLES: Final[Mapping[str, Bind]] = {
     "coordinator": _coordinator,
     "amqp-leader": partial(_leader_among, AMQP_TOPIC_PREFIX),
     "sqs-leader": partial(_leader_among, SQS_TOPIC_PREFIX),
+    "sqs-standard-leader": partial(_leader_among, STANDARD_TOPIC),
     "catalog": _catalog,
     "sessions-leader": _sessions_leader,
     "random": _random,
@@ -166,6 +167,7 @@ MEANINGS: Final[Mapping[str, str]] = {
     "coordinator": "the coordinator of a group that the run's clients use",
     "amqp-leader": "the leader of a queue that the AMQP workloads consume from",
     "sqs-leader": "the leader of a queue of the SQS workloads",
+    "sqs-standard-leader": "the leader of the standard queue of the SQS workloads",
     "catalog": "the coordinator of the catalog of exchanges and queues",
     "sessions-leader": "the leader of a random partition of MQTT sessions",
     "random": "any running broker",

@@ -41,6 +41,7 @@ from chaos.operations.steps import Operator
 from chaos.processes import ClientProcesses
 from chaos.report import write_report
 from chaos.report.logged_exceptions import logged_exceptions
+from chaos.report.logged_probes import missed_probes
 from chaos.roles import ROLES
 from chaos.scenario import Clients, Fault, Scenario
 from chaos.security import ROOT, STRANGER, TARGETS as SECURE_TARGETS, Security
@@ -577,6 +578,8 @@ def judge(files: RunFiles) -> Outcome:
     ]
     if not facts.get("ablations"):
         problems += logged_exceptions(files.nodes)
+    if facts.get("target") not in ("containers", "pods"):
+        problems += missed_probes(files.nodes, facts.get("bounds", {}).get("probes", ()))
     del events  # hours of them are gigabytes, and the report reads what it needs again
     result = write_report(
         files,

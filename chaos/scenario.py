@@ -145,6 +145,7 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         availability_percent_min: seconds in which every probe of a partition was acknowledged in time.
         faults_min: how many faults of a kind must have been injected.
         memory_growth_mib_max: how much the brokers' memory may grow; see `chaos.report.memory`.
+        probes: the states of `logcluster.model.probes` that a broker must reach. Containers and pods report none.
     """
 
     gap_s_max: float = 0.0
@@ -155,6 +156,7 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     acked_records_min: int = 1
     faults_min: dict[str, int] = {}
     memory_growth_mib_max: int = 0
+    probes: list[str] = []
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -10,6 +10,7 @@ import msgspec
 
 from logcluster.core.mqtt.records import CHUNK, PAYLOAD, STORED_TYPES, ChunkRecord, Reference, StoredChunk, numbered_key
 from logcluster.model.errors import CorruptMessage
+from logcluster.model.probes import probe
 
 encode_record: Final = msgspec.msgpack.Encoder().encode
 _DECODERS: Final = {kind: msgspec.msgpack.Decoder(record_type) for kind, record_type in STORED_TYPES.items()}
@@ -59,6 +60,7 @@ def whole_chunk(key: bytes, value: bytes | None, get: Get) -> ChunkRecord | None
         if isinstance(entry, bytes):
             entries.append(entry)
         elif (payload := get(numbered_key(PAYLOAD, entry.number))) is not None:
+            probe("mqtt.payload.read")
             entries.append(entry.head + decode_record(PAYLOAD, payload).data)
         elif (current := get(key)) != value:
             return whole_chunk(key, current, get)

@@ -28,11 +28,12 @@ class DeviceOptions(Options, frozen=True, kw_only=True):
     """Options of the MQTT clients.
 
     `port`: of every MQTT listener; 0 selects the ports of a local cluster. `visit_ms`: the mean time until a device
-    drops its connection, whatever is in flight.
+    drops its connection, whatever is in flight. `away_ms`: the mean time for which it then stays away.
     """
 
     port: Count = 0
     visit_ms: Positive = 8_000
+    away_ms: Count = 0
 
 
 class Device(ABC):
@@ -58,7 +59,7 @@ class Device(ABC):
     def is_done(self) -> bool:
         return self.worker.is_over
 
-    async def run(self, addresses: Sequence[Address], visit_ms: int) -> None:
+    async def run(self, addresses: Sequence[Address], options: DeviceOptions) -> None:
         """Use one connection after another until `is_done`."""
         worker = self.worker
         while not self.is_done:
@@ -66,7 +67,10 @@ class Device(ABC):
             self._address = f"{host}:{port}"
             try:
                 self._session.connect(host, port)
-                await self._visit(worker.pause_ms(visit_ms))
+                await self._visit(worker.pause_ms(options.visit_ms))
+                if options.away_ms:
+                    self._session.close()
+                    await worker.rest(worker.pause_ms(options.away_ms))
             except OSError as error:
                 worker.writer.note("connection", self._address, f"{self.client_id}: {error}")
                 await worker.clock.sleep_ms(RECONNECT_PAUSE_MS)
@@ -110,10 +114,19 @@ class DeviceWorker(Worker, ABC):
             (broker.host, options.port or NodePorts(broker.grpc_port, broker.lane_port, broker.http_port).mqtt)
             for broker in await client.admin.list_brokers()
         ]
-        await asyncio.gather(*(device.run(addresses, options.visit_ms) for device in self.devices()))
+        await asyncio.gather(*(device.run(addresses, options) for device in self.devices()))
+
+
+def payload_of(topic: str, number: int, size_bytes: int) -> bytes:
+    """Fill a payload with its own description, so that a truncated or mixed one is detected."""
+    line = f"{number} {size_bytes} {topic}\n".encode()
+    return line * (size_bytes // len(line) + 1)
 
 
 def message_of(topic: str, payload: bytes) -> tuple[str, int]:
     """A message as the history names it. A payload that no publisher wrote gets the number -1."""
-    number, _, origin = payload.decode(errors="replace").partition(" ")
-    return topic, int(number) if number.isdecimal() and origin == topic else -1
+    match payload.split(b" ", 2):
+        case [number, size, _] if number.isdigit() and size.isdigit() and int(size) < len(payload):
+            if payload == payload_of(topic, int(number), int(size)):
+                return topic, int(number)
+    return topic, -1

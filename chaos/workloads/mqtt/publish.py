@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, ClassVar, Final
 
-from chaos.workloads.mqtt.devices import TICK_MS, TOPIC_PREFIX, VERSIONS, Device, DeviceOptions, DeviceWorker
-from chaos.workloads.worker import Options, Positive, Worker
+from chaos.workloads.mqtt.devices import (
+    TICK_MS,
+    TOPIC_PREFIX,
+    VERSIONS,
+    Device,
+    DeviceOptions,
+    DeviceWorker,
+    payload_of,
+)
+from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.workloads.voice import Operation
 
 if TYPE_CHECKING:
@@ -17,9 +25,10 @@ PACKET_ID_NOT_FOUND: Final = 0x92
 
 
 class MqttPublishOptions(DeviceOptions, frozen=True, kw_only=True):
-    """Options of `mqtt-publish`. `rate`: messages per second of each publisher."""
+    """Options of `mqtt-publish`. `rate`: messages per second of each publisher. `size_bytes`: of a payload."""
 
     rate: Positive = 50
+    size_bytes: Count = 0
     unacknowledged_max: Positive = 20
 
 
@@ -45,7 +54,8 @@ class Publisher(Device):
         for _ in range(min(due, self._options.unacknowledged_max - len(self._in_flight))):
             self._count += 1
             operation = self.voice.invoke("mqtt_publish", (topic, self._count), qos=self._qos)
-            self._in_flight[self.paho.publish(topic, f"{self._count} {topic}", self._qos).mid] = operation
+            payload = payload_of(topic, self._count, self._options.size_bytes)
+            self._in_flight[self.paho.publish(topic, payload, self._qos).mid] = operation
 
     def _on_publish(self, _paho: object, _data: object, packet_id: int, reason: ReasonCode, _rest: object) -> None:
         operation = self._in_flight.pop(packet_id)

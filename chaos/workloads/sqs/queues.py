@@ -17,6 +17,7 @@ from logcluster.workloads.voice import Operation, Voice
 PREFIX: Final = "chaos-"
 TOPIC_PREFIX: Final = queues.TOPIC_PREFIX + PREFIX
 STANDARD: Final = f"{PREFIX}standard"
+STANDARD_TOPIC: Final = queues.TOPIC_PREFIX + STANDARD
 FIFO: Final = f"{PREFIX}ordered.fifo"
 REDRIVEN: Final = f"{PREFIX}redriven"
 DEAD: Final = f"{PREFIX}dead"

@@ -29,19 +29,27 @@ REPEAT_AGE_MS_MAX: Final = 30_000
 
 
 class SqsSendOptions(SqsOptions, frozen=True, kw_only=True):
-    """Options of `sqs-send`. `pause_ms`: the mean time between two batches of a sender."""
+    """Options of `sqs-send`.
+
+    `pause_ms`: the mean time between two batches of a sender. `senders`: the queue of each sender. `delays_s`: a batch
+    gets one of these delays.
+    """
 
     pause_ms: Positive = 300
+    senders: tuple[str, ...] = SENDERS
+    delays_s: tuple[int, ...] = DELAYS_S
 
 
 class SqsSendWorker(SqsWorker):
-    """Runs a sender for each element of `SENDERS`, each with a group of its own."""
+    """Runs the senders, each with a group of its own."""
 
     options_type: ClassVar[type[Options]] = SqsSendOptions
     ends_with_faults: ClassVar[bool] = True
 
     async def use_queues(self) -> None:
-        await asyncio.gather(*(self._send_all(queue, f"{self.life}-{at}") for at, queue in enumerate(SENDERS)))
+        assert isinstance(self._common, SqsSendOptions)
+        senders = self._common.senders
+        await asyncio.gather(*(self._send_all(queue, f"{self.life}-{at}") for at, queue in enumerate(senders)))
 
     async def _send_all(self, queue: str, group: str) -> None:
         assert isinstance(self._common, SqsSendOptions)
@@ -51,7 +59,7 @@ class SqsSendWorker(SqsWorker):
             batch = [Message(queue, group, first + index) for index in range(rng.randint(1, 10))]
             first += len(batch)
             recent.append((self.clock.monotonic_ms(), batch))
-            await self._send(voice, batch, 0 if queue == FIFO else rng.choice(DELAYS_S))
+            await self._send(voice, batch, 0 if queue == FIFO else rng.choice(self._common.delays_s))
             recent = [entry for entry in recent if self.clock.monotonic_ms() - entry[0] < REPEAT_AGE_MS_MAX]
             if queue == FIFO and recent and rng.random() < REPEAT_PROBABILITY:
                 await self._send(voice, rng.choice(recent)[1], 0)

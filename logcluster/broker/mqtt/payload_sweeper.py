@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.mqtt import records
+from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.wire.mqtt_records import Get, decode_record, refers_to
 
@@ -28,6 +29,8 @@ class PayloadSweeper:
         self._saved_count = self._stored_count = 0
 
     def start(self) -> None:
+        if not self._saved_count:
+            probe("mqtt.payload.inherited")
         if not self._is_running:
             self._is_running = True
             self._spawn(self._sweep_until_empty)
@@ -56,6 +59,7 @@ class PayloadSweeper:
         while pairs := await writer.page(start, records.PAYLOAD):
             unused = await writer.look_up(partial(_unused, pairs))
             for number in unused:
+                probe("mqtt.payload.deleted")
                 writer.journal.delete(records.numbered_key(records.PAYLOAD, number))
                 writer.journal.delete(records.numbered_key(records.HOLDERS, number))
             writer.journal.end()

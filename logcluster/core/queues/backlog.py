@@ -26,6 +26,7 @@ from logcluster.core.queues.ready import ReadyRecords
 from logcluster.core.queues.shrinking import shrink
 from logcluster.core.queues.window import Window
 from logcluster.model.invariants import InvariantViolation
+from logcluster.model.probes import probe
 from logcluster.model.queues import LeaseTerm, QueuePolicy, QueueProgress, QueueRecordState
 
 LOST_ALONE_COUNT: Final = 2
@@ -84,6 +85,7 @@ class Backlog:
         self._finished_early: set[int] = set()
         """Finished before their turn, which may come before that is written."""
         if self.parked.count:
+            probe("queue.parked.inherited")
             self._reconcile_pages(progress)
         kept = self.delivery_states.kept
         self.priorities = {offset: history.priority for offset, history in kept.items() if history.priority}

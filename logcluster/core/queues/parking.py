@@ -14,6 +14,7 @@ from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.ended_records import EndedRecords
 from logcluster.core.queues.pages import Row
 from logcluster.core.queues.read_ahead import THROTTLED_COUNT, ReadAhead
+from logcluster.model.probes import probe
 
 RESIDENT_COUNT_MAX: Final = 1_000
 """This many delayed records stay in memory, and this many behind one record with their key."""
@@ -200,4 +201,6 @@ class Parking:
                     room[key] = 0
         if later:
             parked.due.lower(number, min(later))
+        if chosen:
+            probe("queue.parked.recalled")
         self._recalled += backlog.recall(chosen, wall_ms)

@@ -201,3 +201,12 @@ def test_of_a_releases_exceptions_only_the_known_one_is_excused(tmp_path: Path, 
     line = json.dumps({"level": "error", "event": "component_failed", "exception": exception})
     (tmp_path / "node.log").write_text(line)
     assert len(logged_exceptions(tmp_path)) == count
+
+
+def test_a_run_must_reach_the_probes_of_its_scenario(tmp_path: Path) -> None:
+    run = Run(load("parked-records"), cast("Target", SlowTarget()), tmp_path, seed=1)
+    run._write_run()
+    run.files.nodes.mkdir(parents=True, exist_ok=True)
+    (run.files.nodes / "node.log").write_text(json.dumps({"event": "probe_reached", "probe": "queue.parked.recalled"}))
+    missed = [reason for reason in judge(run.files).reasons if "reached" in reason]
+    assert missed == ["no broker reached the probe queue.parked.inherited"]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from chaos.workloads.mqtt.devices import message_of
+from chaos.workloads.mqtt.devices import message_of, payload_of
 from logcluster.check.checker import check
 from logcluster.check.history import Event
 from logcluster.check.registry import CheckOptions
@@ -114,8 +114,11 @@ def test_a_delivered_message_must_have_been_published_before() -> None:
 
 
 def test_a_damaged_or_misrouted_payload_names_no_message() -> None:
-    assert message_of("t", b"7 t") == ("t", 7)
-    assert [message_of("t", payload) for payload in (b"7 u", b"x t", b"", b"\xff")] == [("t", -1)] * 4
+    whole = payload_of("t", 7, 100)
+    assert message_of("t", whole) == ("t", 7)
+    assert [message_of("t", payload) for payload in (payload_of("u", 7, 0), whole[:-1], b"", b"\xff")] == [
+        ("t", -1)
+    ] * 4
 
 
 def test_a_session_must_be_present_after_its_first_connection() -> None:
