@@ -105,7 +105,7 @@ def _queue_work(node: Node, queue: QueuePartitionDriver) -> str | None:
     queue.look_again()
     if queue.reader.is_reading:
         return _about(queue, "is reading", queue.reader.failure)
-    if queue.is_copying or core.describe().archiving_count > core.postponed_count:
+    if queue.is_copying or core.describe().archiving_count > core.letters.postponed_count:
         return _about(queue, "is writing dead letters", queue.dead_letter_failure)
     return None
 

@@ -316,12 +316,12 @@ class QueueMachine(RuleBasedStateMachine):
 
     @rule()
     def archive(self):
-        batch = self.queue.dead_letters
+        batch = self.queue.letters.batch
         if batch is None or not batch.offsets:
-            waiting = [state.offset for state in self.queue.archiving(3)]
+            waiting = [state.offset for state in self.queue.letters.waiting(3)]
             if waiting:
                 sequence = 0 if batch is None else batch.base_sequence
-                self.queue.begin_archiving(
+                self.queue.letters.begin(
                     DeadLetterBatch(
                         producer_id=1,
                         producer_epoch=0,
@@ -335,7 +335,7 @@ class QueueMachine(RuleBasedStateMachine):
         elif self.stored.progress is not None and self.stored.progress.dead_letters == batch:
             known = self.dead_letters.setdefault(batch.base_sequence, batch.offsets)
             assert known == batch.offsets, "another batch with the same sequence"
-            self.queue.finish_archiving()
+            self.queue.letters.finish()
 
     @rule()
     def route(self):

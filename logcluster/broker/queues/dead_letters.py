@@ -107,7 +107,7 @@ class DeadLetterCopier:
         """Why some or all dead letters cannot be written at present."""
         if self.is_running and self.failure is not None:
             return self.failure
-        target, count = self._too_small, self._core.postponed_count
+        target, count = self._too_small, self._core.letters.postponed_count
         if target is None or not count:
             return None
         remedy = f"raise max.message.bytes of topic {target.topic!r}"
@@ -122,13 +122,13 @@ class DeadLetterCopier:
     def retry_postponed(self) -> None:
         """Try the records that were too large again, if their destination or the log has changed since."""
         target = self._too_small
-        if target is None or not self._core.postponed_count:
+        if target is None or not self._core.letters.postponed_count:
             return
         name = dead_letter_topic(self._queue.group, self._core.policy)
         is_same_target = self._topics.known_target(name, self._queue.partition) == target
         if not is_same_target or self._postponed_at_offset != self._reader.log_start_offset:
             self._postponed_at_offset = self._reader.log_start_offset
-            self._core.resume_archiving()
+            self._core.letters.resume()
             self._on_change()
 
     def end(self) -> None:
@@ -146,15 +146,15 @@ class DeadLetterCopier:
         return not self._is_over
 
     def _has_work(self) -> bool:
-        batch = self._core.dead_letters
-        return bool((batch is not None and batch.offsets) or self._core.archiving(1))
+        batch = self._core.letters.batch
+        return bool((batch is not None and batch.offsets) or self._core.letters.waiting(1))
 
     async def _run(self) -> None:
         """Copy until nothing is left. Cancellation: a batch may be on its way, and is sent again."""
         try:
             while self._may_go_on() and self._has_work():
                 try:
-                    batch = self._core.dead_letters
+                    batch = self._core.letters.batch
                     if batch is None or not batch.offsets:
                         await self._choose()
                     else:
@@ -187,17 +187,17 @@ class DeadLetterCopier:
         name = dead_letter_topic(self._queue.group, self._core.policy)
         if name == self._topic:
             # They are dead letters already, and stay where they are.
-            self._drop([state.offset for state in self._core.archiving(LETTERS_PER_BATCH_MAX)])
+            self._drop([state.offset for state in self._core.letters.waiting(LETTERS_PER_BATCH_MAX)])
             return
         log_start_offset = self._reader.log_start_offset
-        if self._core.archiving_offsets(1, below_offset=log_start_offset):
+        if self._core.letters.waiting_offsets(1, below_offset=log_start_offset):
             # First, since the dead-letter topic may be the reason why they have waited.
-            self._drop_lost(self._core.archiving_offsets(LETTERS_PER_BATCH_MAX, below_offset=log_start_offset))
+            self._drop_lost(self._core.letters.waiting_offsets(LETTERS_PER_BATCH_MAX, below_offset=log_start_offset))
             return
         target = await self._topics.find(name, self._queue.partition, self._queue.group)
         if target != self._too_small:
-            self._core.resume_archiving()
-        states = self._core.archiving(LETTERS_PER_BATCH_MAX)
+            self._core.letters.resume()
+        states = self._core.letters.waiting(LETTERS_PER_BATCH_MAX)
         if not states:
             return
         async with self._reader.reserve(len(states), BATCH_SIZE_BYTES_MAX, is_copy=True):
@@ -249,7 +249,7 @@ class DeadLetterCopier:
                 raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=target.size_bytes_max)
         except MessageTooLarge as error:
             if states[offset].traceback:  # the record matters more: try again without
-                self._core.set_traceback(offset, "")
+                self._core.letters.set_traceback(offset, "")
                 self._on_change()
                 return []
             probe("queue.dead_letters.too_large")
@@ -262,19 +262,19 @@ class DeadLetterCopier:
                 error=error.message,
             )
             self._too_small = target
-            self._core.postpone_archiving(offset)
+            self._core.letters.postpone(offset)
             return []
         return [offset]
 
     async def _begin(self, target: DeadLetterTarget, offsets: Sequence[int]) -> None:
         """Write down how these records are copied, as far as nothing else has become of them meanwhile."""
-        last = self._core.dead_letters
+        last = self._core.letters.batch
         if last is None or (last.topic_id, last.partition) != (target.topic_id, target.partition):
             # Each partition of the dead letters counts on its own.
             last = _batch(target, await self._topics.ids.take())
-        offsets = tuple(filter(self._core.is_waiting_for_archive, offsets))
+        offsets = tuple(filter(self._core.letters.is_waiting, offsets))
         if offsets and self._may_go_on():
-            self._core.begin_archiving(replace(last, offsets=offsets))
+            self._core.letters.begin(replace(last, offsets=offsets))
             self._on_change()
 
     # -- copying -----------------------------------------------------------------------------------------------------
@@ -283,7 +283,7 @@ class DeadLetterCopier:
         """Send the batch, be it for the first time or not; its records are finished by that."""
         await self._keep()
         failpoint("queue.dead_letters.stored")
-        letters = await self._letters(self._core.copying(), batch.topic)
+        letters = await self._letters(self._core.letters.copying(), batch.topic)
         data = await self._disk.run(
             lambda: build_batch(
                 letters,
@@ -310,7 +310,7 @@ class DeadLetterCopier:
         failpoint("queue.dead_letters.sent")
         if not self._may_go_on():
             return
-        self._core.finish_archiving()
+        self._core.letters.finish()
         self._on_change()
         await self._keep()
         failpoint("queue.dead_letters.finished")
@@ -320,7 +320,7 @@ class DeadLetterCopier:
         target = await self._topics.find(name, self._queue.partition, self._queue.group)
         new = _batch(target, await self._topics.ids.take())
         if self._may_go_on():
-            self._core.begin_archiving(replace(new, offsets=batch.offsets))
+            self._core.letters.begin(replace(new, offsets=batch.offsets))
             self._on_change()
 
     async def _letters(self, states: Sequence[QueueRecordState], target: str) -> list[Record]:

@@ -17,13 +17,15 @@ from typing import Final
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock, Session, offsets_within
 from logcluster.core.queues.archiving import Archiver
-from logcluster.core.queues.backlog import LOST_ALONE_COUNT, WINDOW_LENGTH_MAX, Backlog
+from logcluster.core.queues.backlog import WINDOW_LENGTH_MAX, Backlog
 from logcluster.core.queues.clock_jumps import ClockJumps
 from logcluster.core.queues.counts import QueueCounts
+from logcluster.core.queues.dead_letters import DeadLetters
 from logcluster.core.queues.deliveries import Acquired, QueueDescription, RecordDescription, Refusal, Settlement
-from logcluster.core.queues.delivery_states import DeliveryHistory, next_deliveries
+from logcluster.core.queues.delivery_states import next_deliveries
 from logcluster.core.queues.description import describe_queue, describe_record
 from logcluster.core.queues.ended_records import Decision, EndedRecords
+from logcluster.core.queues.failures import Failures
 from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
 from logcluster.core.queues.leases import Lease, Leases
 from logcluster.core.queues.memory import Pressure, records_size_bytes, texts_size_bytes
@@ -32,16 +34,13 @@ from logcluster.core.queues.priorities import priorities_for
 from logcluster.core.queues.read_ahead import THROTTLED_COUNT, ReadAhead
 from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
 from logcluster.core.queues.relayed import LOCK_DURATION_MS, RelayedRecords
-from logcluster.core.queues.retry import delay_after_failure
 from logcluster.core.queues.transactions import TransactionalAccepts
 from logcluster.core.queues.waiting import WaitingRecords
 from logcluster.model.queues import (
-    DeadLetterBatch,
     LeaseTerm,
     QueueOrder,
     QueuePolicy,
     QueueProgress,
-    QueueRecordState,
     QueueStateChange,
     StoredQueue,
 )
@@ -54,10 +53,6 @@ RETURN_TIME_MS: Final = 1_000
 SETTLED_AT_ONCE_MAX: Final = 100_000
 ROUTING_AHEAD_MAX: Final = 10_000
 """A queue without workers reads no further while this many records wait to be addressed."""
-REASON_LENGTH_MAX: Final = 1_000
-SHORT_REASON_LENGTH_MAX: Final = 100
-"""For a record that will be retried, while memory is short."""
-DELAY_MS_MAX: Final = 100 * 366 * 24 * 3_600 * 1_000
 
 _NOTHING: Final = Acquired([], [])
 
@@ -82,6 +77,7 @@ class QueuePartitionState:
         written_change: the number of the last change that was written.
         transactions: the records that are accepted when their transaction commits.
         ended: the records that end without being accepted.
+        letters: those of them that become dead letters.
         waiting: the records that wait for a delivery.
         leases: the deliveries without a session.
         parking: moves records that wait for long to and from `parked`.
@@ -116,7 +112,6 @@ class QueuePartitionState:
         """Retention is about to delete the records below this offset."""
         self._deleted_in_use: list[int] = []
         self._policy = policy
-        self._random = random
         self._backlog = Backlog(progress, stored.records, is_ordered=order == "key", policy=policy)
         self._locks = AcquisitionLocks()
         self.priorities = priorities_for(None, self._backlog, self._locks, policy.priority_max, progress.taken_ahead)
@@ -145,6 +140,16 @@ class QueuePartitionState:
         parts = self._backlog, self._locks, self._archiver
         self.ended = EndedRecords(*parts, idleness=self._idleness, counts=self._counts, policy=policy)
         self.waiting = WaitingRecords(*parts, ended=self.ended, transactions=self.transactions, counts=self._counts)
+        self.letters = DeadLetters(self._backlog, self._archiver, self._counts)
+        self._failures = Failures(
+            self._backlog,
+            self._archiver,
+            self.ended,
+            self._read_ahead,
+            counts=self._counts,
+            policy=policy,
+            random=random,
+        )
         self.parked = self._backlog.parked
         self.parking = Parking(self._backlog, self._locks, self._read_ahead, self.ended)
 
@@ -162,7 +167,7 @@ class QueuePartitionState:
 
     @policy.setter
     def policy(self, policy: QueuePolicy) -> None:
-        self._policy = policy
+        self._policy = self._failures.policy = policy
         self._backlog.set_policy(policy)
         self._read_ahead.set_in_flight_count_max(policy.in_flight_count_max)
         self.priorities = priorities_for(self.priorities, self._backlog, self._locks, policy.priority_max)
@@ -328,7 +333,7 @@ class QueuePartitionState:
         """
         self._clocks.follow(now_ms, wall_ms)
         for offset in self._locks.held_by(session_id):
-            self._fail(offset, self._locks.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
+            self._failures.fail(offset, self._locks.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
         self._backlog.resume_plain()
         self._locks.end(session_id)
         self.ended.track_idleness(wall_ms)
@@ -350,7 +355,7 @@ class QueuePartitionState:
             lock = locks.held.get(offset)
             if lock is not None:
                 if lock.session is session and lock.delivery_count != delivery_count:
-                    self._return(offset, locks.drop(offset))
+                    self._failures.give_back(offset, locks.drop(offset))
             elif len(given) + len(unread) >= free_count:
                 continue
             elif offset >= self.read_offset and not (backlog.is_taken_ahead(offset) or backlog.is_unfinished(offset)):
@@ -372,7 +377,7 @@ class QueuePartitionState:
         """
         for offset in self._locks.held_by(session_id):
             if offset not in offsets:
-                self._return(offset, self._locks.drop(offset), wall_ms)
+                self._failures.give_back(offset, self._locks.drop(offset), wall_ms)
         self._backlog.resume_plain()
         self._locks.give_up_claims(session_id, offsets)
 
@@ -539,7 +544,7 @@ class QueuePartitionState:
             for offset in offsets:
                 lock = locks.held.get(offset)
                 if lock and lock.session.session_id == session_id and lock.delivery_count == delivery_count:
-                    self._release_or_reject(offset, locks.drop(offset), settlement, wall_ms)
+                    self._failures.release_or_reject(offset, locks.drop(offset), settlement, wall_ms)
                 else:
                     others.append(offset)
             self._backlog.resume_plain()
@@ -548,25 +553,6 @@ class QueuePartitionState:
         reasons = [(offset, self._settle_other(session_id, offset, settlement, now_ms, wall_ms)) for offset in others]
         self._backlog.resume_plain()
         return join_refusals(reasons)
-
-    def _release_or_reject(self, offset: int, lock: Lock, settlement: Settlement, wall_ms: int) -> None:
-        if settlement.is_unseen:
-            lock = Lock(lock.session, (offset,), lock.delivery_count - 1, 0, 0, 0)
-        self._backlog.keep(offset).refused_delivery = lock.delivery_count
-        if settlement.kind == "reject":
-            history = self._end_delivery(offset, lock)
-            history.failure_count += 1
-            history.last_reason = _final_reason(settlement.error, settlement.reason)
-            self._counts.rejected += 1
-            self.ended.end(history, "rejected")
-        elif settlement.is_returned:
-            self._return(offset, lock, wall_ms)
-        else:
-            error, reason = settlement.error, settlement.reason
-            self._fail(offset, lock, wall_ms, reason=reason, error=error, delay_ms=settlement.delay_ms)
-        # Records that will be retried can be many, so only one that waits for its dead letter keeps a traceback.
-        if settlement.traceback and (offset in self._archiver.archiving or offset in self._archiver.blocked):
-            self.set_traceback(offset, settlement.traceback)
 
     def _settle_other(self, session_id: str, offset: int, settlement: Settlement, now_ms: int, wall_ms: int) -> str:
         """Settle a record that the session does not hold. Return the reason for a rejection, or an empty string."""
@@ -606,7 +592,7 @@ class QueuePartitionState:
         if kind == "renew":
             self._locks.give(lock)
         else:
-            self._release_or_reject(offset, lock, settlement, wall_ms)
+            self._failures.release_or_reject(offset, lock, settlement, wall_ms)
         return ""
 
     def _settle_unread(self, offset: int, settlement: Settlement) -> str:
@@ -628,52 +614,6 @@ class QueuePartitionState:
         is_returned = settlement.kind == "release" and settlement.is_returned
         return "" if settlement.kind == "accept" or is_returned else "the record will be delivered again"
 
-    def _end_delivery(self, offset: int, lock: Lock) -> DeliveryHistory:
-        """A delivery is over, and the record is not finished."""
-        history = self._backlog.keep(offset)
-        history.delivery_count = lock.delivery_count
-        history.first_delivered_ms = history.first_delivered_ms or lock.acquired_wall_ms
-        history.not_before_ms = 0
-        self._backlog.rest(history)
-        return history
-
-    def _return(self, offset: int, lock: Lock, wall_ms: int = 0) -> None:
-        history = self._end_delivery(offset, lock)
-        history.returned_count += 1
-        self._counts.returned += 1
-        if self._backlog.has_passed(history.expires_at_ms, wall_ms):
-            self.ended.end(history, "expired")
-        elif history.expires_at_ms and not wall_ms:
-            self._backlog.set_expiries([(offset, history.expires_at_ms)])  # it may have passed during the delivery
-
-    def _fail(
-        self,
-        offset: int,
-        lock: Lock,
-        wall_ms: int,
-        *,
-        reason: str,
-        error: str = "",
-        delay_ms: int | None = None,
-        is_lost: bool = False,
-    ) -> None:
-        history = self._end_delivery(offset, lock)
-        history.failure_count += 1
-        history.lost_count += is_lost
-        self._counts.lost += is_lost
-        self._counts.failed += not is_lost
-        length_max = SHORT_REASON_LENGTH_MAX if self.pressure >= Pressure.SHORT else REASON_LENGTH_MAX
-        history.last_reason = (reason or error)[:length_max]
-        outcome = delay_after_failure(self._policy, history.failure_count, error, self._random)
-        if isinstance(outcome, str) or self._backlog.has_passed(history.expires_at_ms, wall_ms):
-            history.last_reason = _final_reason(error, reason)
-            self.ended.end(history, outcome if isinstance(outcome, str) else "expired")
-        elif is_lost and history.lost_count < LOST_ALONE_COUNT:
-            return  # Most of what a dead worker had is innocent, and waits for nothing.
-        else:
-            delay_ms = outcome if delay_ms is None else min(max(delay_ms, 0), DELAY_MS_MAX)
-            history.not_before_ms, history.delay_ms = (wall_ms + delay_ms, delay_ms) if delay_ms else (0, 0)
-
     def end_transaction(self, transaction: TransactionIdentity, outcome: Outcome, now_ms: int, wall_ms: int) -> None:
         """Finish the records that were accepted in a transaction, or make them available again if it aborted."""
         self._clocks.follow(now_ms, wall_ms)
@@ -685,66 +625,12 @@ class QueuePartitionState:
         for offset, settlement in others:
             lock = self._lock(Session(""), [offset], self._ended_deliveries(offset), now_ms, wall_ms)
             if settlement is None:
-                self._return(offset, lock, wall_ms)  # its worker may accept it in another transaction
+                self._failures.give_back(offset, lock, wall_ms)  # its worker may accept it in another transaction
             else:
-                self._release_or_reject(offset, lock, settlement, wall_ms)
+                self._failures.release_or_reject(offset, lock, settlement, wall_ms)
         self._backlog.resume_plain()
 
-    # Records that end without being accepted.
-
-    @property
-    def dead_letters(self) -> DeadLetterBatch | None:
-        """The batch that is being copied, or the sequence number of the next one. Send it only after it is stored."""
-        return self._archiver.dead_letters
-
-    def archiving(self, count_max: int) -> list[QueueRecordState]:
-        """Records that wait to be copied to the dead letters and are in no batch, by offset."""
-        return self._backlog.delivery_states.states(self._archiver.waiting(count_max))
-
-    def archiving_offsets(self, count_max: int, *, below_offset: int) -> list[int]:
-        """The offsets of `archiving` that lie below one."""
-        return self._archiver.waiting(count_max, below_offset)
-
-    def is_waiting_for_archive(self, offset: int) -> bool:
-        """Whether the next batch of dead letters may take this record."""
-        return self._archiver.is_waiting(offset)
-
-    def postpone_archiving(self, offset: int) -> None:
-        """Leave a record out of `archiving` until `resume_archiving`. This is not stored."""
-        self._archiver.postpone(offset)
-
-    def set_traceback(self, offset: int, traceback: str) -> None:
-        """Replace the traceback for the dead letter of a record, unless the record is finished."""
-        states = self._backlog.delivery_states
-        if offset in states.kept:
-            states.set_traceback(states.kept[offset], traceback)
-
-    def resume_archiving(self) -> None:
-        """Let `archiving` list the postponed records again."""
-        self._archiver.resume_postponed()
-
-    @property
-    def postponed_count(self) -> int:
-        """How many records `archiving` leaves out."""
-        return len(self._archiver.postponed)
-
-    def copying(self) -> list[QueueRecordState]:
-        """The records in the current batch of dead letters, by offset."""
-        return self._backlog.delivery_states.states(self._archiver.copied)
-
-    def begin_archiving(self, batch: DeadLetterBatch) -> None:
-        """Set the batch of dead letters.
-
-        A batch in progress may be redirected to another target, but only as a whole.
-        """
-        self._archiver.begin(batch)
-
-    def finish_archiving(self) -> None:
-        """Finish the records of the batch, which has been written to the dead-letter topic."""
-        offsets = self._archiver.finish()
-        self._counts.dead_lettered += len(offsets)
-        self._backlog.finish(offsets)
-        self._archiver.remember(offsets)
+    # An operator's requests.
 
     def requeue(self, offset: int, key_hash: int | None, priority: int = 0) -> str:
         """Deliver a finished record of the log again, as if it were new; return why not, or an empty string.
@@ -853,9 +739,9 @@ class QueuePartitionState:
             for offset in locks.take_expired(now_ms):
                 if (lock := locks.drop(offset)).session is locks.leases:
                     self.leases.end(offset)
-                    self._fail(offset, lock, wall_ms, reason="the lease ended", delay_ms=0)
+                    self._failures.fail(offset, lock, wall_ms, reason="the lease ended", delay_ms=0)
                 else:
-                    self._fail(offset, lock, wall_ms, reason="the lock ran out", is_lost=True)
+                    self._failures.fail(offset, lock, wall_ms, reason="the lock ran out", is_lost=True)
             backlog.resume_plain()
         if self.parked.count:
             self.parking.recall_due(wall_ms)
@@ -992,9 +878,3 @@ class QueuePartitionState:
         """
         self._locks.check()
         self._backlog.check(self._locks.held)
-
-
-def _final_reason(error: str, reason: str) -> str:
-    """The text for a dead letter: the error's name is all that identifies an exception such as `KeyError`."""
-    is_named = not error or reason == error or reason.startswith(f"{error}: ")
-    return (reason if is_named else f"{error}: {reason}" if reason else error)[:REASON_LENGTH_MAX]

@@ -42,12 +42,10 @@ def dead_letter_batch(count):
     queue = ended(count, "reject").queue
 
     def work():
-        offsets = tuple(state.offset for state in queue.archiving(STEP))
+        offsets = tuple(state.offset for state in queue.letters.waiting(STEP))
         place = {"topic": "dlq", "topic_id": TopicId(b"d" * 16), "partition": 0}
-        queue.begin_archiving(
-            DeadLetterBatch(producer_id=1, producer_epoch=0, base_sequence=0, offsets=offsets, **place)
-        )
-        queue.finish_archiving()
+        queue.letters.begin(DeadLetterBatch(producer_id=1, producer_epoch=0, base_sequence=0, offsets=offsets, **place))
+        queue.letters.finish()
 
     return work
 

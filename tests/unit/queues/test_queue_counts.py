@@ -41,9 +41,9 @@ def test_records_that_nobody_could_process_are_counted():
         producer_id=7, producer_epoch=0, base_sequence=0, topic="dlq.g", topic_id=TopicId(bytes(16)), partition=0,
         offsets=(0, 1),
     )  # fmt: skip
-    bench.queue.begin_archiving(batch)
+    bench.queue.letters.begin(batch)
     assert found.dead_lettered == 0
-    bench.queue.finish_archiving()
+    bench.queue.letters.finish()
     assert (found.dead_lettered, found.dropped) == (2, 1)
 
 

@@ -130,7 +130,7 @@ def test_a_record_that_was_lost_gets_its_last_attempt_alone(limit, failure_count
         bench.queue.end_session("s", bench.now_ms, bench.wall_ms)
         bench.write()
         bench.queue.open_session("s")
-    assert [(state.offset, state.failure_count) for state in bench.queue.archiving(9)] == [(1, limit)]
+    assert [(state.offset, state.failure_count) for state in bench.queue.letters.waiting(9)] == [(1, limit)]
 
 
 @pytest.mark.parametrize(("before", "after", "held"), [(5, 2, [0]), (2, 5, [0, 1, 2])])
@@ -193,7 +193,7 @@ def test_the_limit_sends_a_record_to_the_dead_letters_once():
     bench.settle("release", [0], count=2, error="Broken")
     assert bench.state(0) == "archiving"
     assert bench.acquire() == []
-    [state] = bench.queue.archiving(10)
+    [state] = bench.queue.letters.waiting(10)
     assert (state.offset, state.delivery_count, state.failure_count, state.end_reason) == (0, 2, 2, "failed")
     assert (state.last_reason, state.first_delivered_ms) == ("Broken", 1_000_000)
 
@@ -203,19 +203,19 @@ def test_the_next_leader_sends_the_same_batch_to_the_dead_letters():
     bench.read()
     bench.acquire()
     bench.settle("reject", [0, 1, 2], reason="nonsense")
-    bench.queue.begin_archiving(batch((0, 2), SEQUENCE_MAX))
-    assert [state.offset for state in bench.queue.archiving(10)] == [1]
+    bench.queue.letters.begin(batch((0, 2), SEQUENCE_MAX))
+    assert [state.offset for state in bench.queue.letters.waiting(10)] == [1]
     with pytest.raises(InvariantViolation):
-        bench.queue.begin_archiving(batch((1,)))
+        bench.queue.letters.begin(batch((1,)))
     bench.write()
     bench.policy = QueuePolicy(end_action="drop")
     bench.load("s")
-    assert bench.queue.dead_letters == batch((0, 2), SEQUENCE_MAX)
+    assert bench.queue.letters.batch == batch((0, 2), SEQUENCE_MAX)
     assert bench.state(0) == "archiving"  # it may be there already, whatever the policy says now
     assert bench.state(1) is None
-    bench.queue.finish_archiving()
+    bench.queue.letters.finish()
     bench.write()
-    assert bench.queue.dead_letters == batch((), 1)
+    assert bench.queue.letters.batch == batch((), 1)
     assert bench.stored.records == ()
     assert bench.settle("reject", [0, 1, 2]) == []
 
@@ -224,9 +224,9 @@ def test_what_has_not_ended_is_not_copied():
     bench = Bench([None])
     bench.read()
     with pytest.raises(InvariantViolation):
-        bench.queue.begin_archiving(batch((0,)))
+        bench.queue.letters.begin(batch((0,)))
     with pytest.raises(InvariantViolation):
-        bench.queue.finish_archiving()
+        bench.queue.letters.finish()
 
 
 def test_a_blocked_queue_stands_still_until_an_operator_decides():
@@ -251,7 +251,7 @@ def test_a_blocked_queue_stands_still_until_an_operator_decides():
     bench.load("s")
     bench.wait(1_000)
     bench.read()
-    assert [state.end_reason for state in bench.queue.archiving(9)] == ["operator"]
+    assert [state.end_reason for state in bench.queue.letters.waiting(9)] == ["operator"]
     assert bench.acquire(count=1) == [1]
     bench.settle("release", [1])
     bench.queue.policy = QueuePolicy(end_action="drop")
@@ -284,7 +284,7 @@ def test_records_expire(action):
     ]
     bench.settle("release", [0])
     assert bench.state(0) == ("archiving" if action == "dead-letter" else None)
-    assert {state.end_reason for state in bench.queue.archiving(9)} <= {"expired"}
+    assert {state.end_reason for state in bench.queue.letters.waiting(9)} <= {"expired"}
 
 
 def test_a_kept_record_expires_at_the_next_leader():
@@ -315,10 +315,10 @@ def test_what_is_being_copied_cannot_be_decided_any_more():
     bench.read()
     bench.acquire()
     bench.settle("reject", [0])
-    bench.queue.begin_archiving(batch((0,)))
+    bench.queue.letters.begin(batch((0,)))
     assert not bench.queue.decide(0, "retry")
     assert not bench.queue.decide(0, "drop")
-    bench.queue.finish_archiving()
+    bench.queue.letters.finish()
 
 
 def test_a_record_ends_for_one_reason():
@@ -327,7 +327,7 @@ def test_a_record_ends_for_one_reason():
     bench.acquire()
     bench.settle("reject", [0])
     bench.wait(500)
-    assert [state.end_reason for state in bench.queue.archiving(9)] == ["rejected"]
+    assert [state.end_reason for state in bench.queue.letters.waiting(9)] == ["rejected"]
 
 
 def test_a_long_reason_and_an_endless_delay_are_cut():
@@ -349,7 +349,7 @@ def test_a_record_that_ends_keeps_the_name_of_its_error(kind, error, reason, exp
     bench = Bench([None], failure_count_limit=1)
     bench.read()
     bench.settle(kind, bench.acquire(), error=error, reason=reason)
-    assert [state.last_reason for state in bench.queue.archiving(1)] == [expected]
+    assert [state.last_reason for state in bench.queue.letters.waiting(1)] == [expected]
 
 
 def test_a_queue_without_workers_bounds_the_records_that_outlive_their_time_to_live():

@@ -80,7 +80,7 @@ def test_routing_keeps_its_order_through_a_new_policy_and_yields_to_an_operator(
     bench.settle("reject", [0], count=2)
     bench.queue.policy = replace(bench.policy, is_paused=True)
     assert list(bench.queue.ended.to_route(10)) == [2, 1, 0]
-    assert bench.queue.archiving(10) == []
+    assert bench.queue.letters.waiting(10) == []
     assert bench.queue.decide(1, "retry")
     bench.queue.ended.finish_routing([2, 1, 0])
     assert bench.queue.unfinished(0, 10) == [1]

@@ -35,7 +35,7 @@ def test_a_refused_change_comes_again():
     bench.queue.on_not_written()
     assert bench.queue.take_change() == refused
     bench.queue.on_written()
-    bench.queue.begin_archiving(batch((0,)))
+    bench.queue.letters.begin(batch((0,)))
     assert bench.queue.take_change().progress.dead_letters == batch((0,))
     bench.queue.on_not_written()
     assert bench.queue.take_change().progress.dead_letters == batch((0,))
