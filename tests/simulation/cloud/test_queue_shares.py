@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import pytest
 from support.sim.cloud_queues import CloudCluster
 
 from logcluster.broker.leases.ports import LeasedQueue
+from logcluster.broker.queues.gaps import UnreadGaps
 from logcluster.broker.queues.sessions import OpenSession
 from logcluster.core.cloud.mns import errors as mns_errors
 from logcluster.core.queues import read_ahead
@@ -174,6 +177,28 @@ def test_a_queue_that_its_owners_memory_stops_reports_that(monkeypatch):
         assert scene.call(0, host.stall_of, queue).reason == "memory-limit"
         pool.bytes_max = 10**8
         await scene.wait(lambda: queue.core.read_offset == 500)
+
+    run(scenario)
+
+
+def test_unread_records_are_indexed_only_while_the_owner_has_room():
+    async def scenario(scene):
+        pool = scene.shrink("queue_records", 10**7)
+        await scene.create("q")
+        await scene.send("q", range(300))
+        await scene.counts("q")
+        (queue,) = scene.part(Queues).host.awake("sqs.q").queues.values()
+        pool.add(queue.budget.owner, 10**7)
+        await scene.world.sleep_ms(1_100)
+        await scene.send("q", range(100), delay_s=60)
+        with patch.object(UnreadGaps, "scan") as scan:
+            await scene.counts("q")
+        assert (scan.call_count, queue.reader.delays.size_bytes) == (0, 0)
+        pool.add(queue.budget.owner, -(10**7))
+        await scene.world.sleep_ms(1_100)
+        await scene.counts("q")
+        await scene.world.sleep_ms(1_100)
+        assert pool.used_bytes - queue.core.size_bytes == queue.reader.delays.size_bytes > 0
 
     run(scenario)
 

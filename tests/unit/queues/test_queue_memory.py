@@ -126,6 +126,49 @@ def test_priorities_are_scanned_less_far_under_pressure():
     assert core.priorities.scan_end(10**9) == 4_000
 
 
+def test_an_overdrawn_pool_exhausts_all_but_small_users():
+    pool = Pool("pool", 1_000)
+    for user, size in {"a": 510, "b": 510, "c": 510, "small": 10}.items():
+        pool.add(user, size)
+    assert [pressure_on(pool, user, 10) for user in ("a", "small")] == [Pressure.EXHAUSTED, Pressure.NONE]
+
+
+def test_gaps_locks_claims_and_priorities_are_charged():
+    core = Bench([None] * 2_000, order="none", priority_max=3).queue
+    for step in (
+        lambda: core.priorities.scan([(0, 1, 0), (1_500, 1, 0)], 2_000),
+        lambda: core.add([0], [None], next_offset=1),
+        lambda: core.acquire("s", 1, 0, 0),
+        lambda: core.claim("s", 1_900, 1_900, 1, 0),
+        lambda: core.add((), (), next_offset=10),
+    ):
+        before = core.size_bytes
+        step()
+        assert core.size_bytes > before
+
+
+def test_at_the_share_records_are_parked_early_and_recalled_slowly():
+    bench = Bench([], order="none")
+    core, offsets = bench.queue, range(0, 6_400, 32)
+    core.parking.is_enabled = True
+    core.set_pressure(Pressure.SHORT)
+    delays = [(offset, bench.wall_ms + 5_000, 0) for offset in offsets]
+    core.add(offsets, [None] * 200, next_offset=offsets.stop, delays=delays, wall_ms=bench.wall_ms)
+    assert core.parked.count == 190
+    assert core.size_bytes > core.parked.size_bytes
+    bench.wait(5_000)
+    assert 100 <= core.ready_count < 120
+
+
+def test_at_the_share_few_records_are_taken_ahead():
+    bench = Bench([None] * 300, order="none", priority_max=3)
+    bench.queue.priorities.scan([(offset, 1, 0) for offset in range(300)], 300)
+    bench.acquire(count=100)
+    assert bench.queue.ready_count == 200
+    bench.queue.set_pressure(Pressure.SHORT)
+    assert not bench.queue.ready_count
+
+
 def test_the_size_of_message_ids():
     ids = MessageIds()
     with close_to(lambda: ids.size_of("a")):
