@@ -22,6 +22,7 @@ TURN_COST_MAX: Final = 6_000
 """The budget of one turn. The unit is the inspection of one record, about half a microsecond."""
 BRIEF_PER_TURN: Final = 32
 """The number of brief steps that may resume in one turn, ahead of long ones."""
+BYTES_PER_FREE_TURN: Final = 64 * 1024
 
 
 class LoopBudget:
@@ -67,6 +68,14 @@ class LoopBudget:
         if not self._is_armed:
             self._arm()
         await future
+
+    async def rest(self, size_bytes: int) -> None:
+        """Leave turns free after a step that copied this much and could not be split. Cancellation: atomic.
+
+        Another client's call takes dozens of turns, and would otherwise wait for such a step in each of them.
+        """
+        for _ in range(size_bytes // BYTES_PER_FREE_TURN):
+            await self.next(is_brief=True)
 
     def _arm(self) -> None:
         self._is_armed = True

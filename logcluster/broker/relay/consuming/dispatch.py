@@ -21,6 +21,7 @@ class Dispatch:
 
     def __init__(self, stock: Stock, options: QueueOptions) -> None:
         self.stock = stock
+        self.round_size_bytes = 0
         self.consumers: QueueConsumers[Holding] = QueueConsumers(is_single_active=options.is_single_active_consumer)
         self._outcomes = {
             Operation.KIND_ACK: ACCEPT,
@@ -118,6 +119,7 @@ class Dispatch:
     async def deliver(self) -> int:
         """Deal one round of messages to the consumers, and return their number."""
         taken = await self.stock.take(self.consumers.credit)
+        self.round_size_bytes = 0
         by_subscriber: dict[Subscriber, dict[Holding, list[int]]] = {}
         for holding, offsets in self.consumers.deal(list(taken.counts)).items():
             holding.sent_count += len(offsets)
@@ -153,9 +155,10 @@ class Dispatch:
         is_all = sum(map(len, hands.values())) == sum([len(portion.offsets) for portion in taken.portions])
         wanted = None if is_all else {offset for offsets in hands.values() for offset in offsets}
         batches = encode_batches(taken.portions, wanted)
+        self.round_size_bytes += (size_bytes := sum(map(len, batches)))
         subscriber.send(
             Event.KIND_DELIVERY,
-            size_bytes=sum(map(len, batches)),
+            size_bytes=size_bytes,
             batches=batches,
             hands=described,
             doubtful_offset=self.stock.core.relayed.doubtful_offset,

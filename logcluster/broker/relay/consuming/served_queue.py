@@ -17,7 +17,7 @@ from logcluster.broker.relay.consuming.lifetimes import Lifetimes
 from logcluster.broker.relay.consuming.messages import Event, Operation
 from logcluster.broker.relay.consuming.removal import LETTERS_WAIT_MS, QueuePartition, Removal
 from logcluster.broker.relay.consuming.roll_call import RollCall
-from logcluster.broker.relay.consuming.stock import Stock
+from logcluster.broker.relay.consuming.stock import ROUND_SIZE_BYTES, Stock
 from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.image import MetadataImage
@@ -263,6 +263,8 @@ class ServedQueue:
             await self._environment.clock.sleep_ms(READ_RETRY_MS)
             return True
         self._environment.turns.spend(10 + 2 * count)
+        if dispatch.round_size_bytes > 2 * ROUND_SIZE_BYTES:
+            await self._environment.turns.rest(dispatch.round_size_bytes)
         return count > 0
 
     # Operations.
