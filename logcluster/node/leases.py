@@ -28,7 +28,9 @@ class LeasesComponent(Component):
         self._context = context
         self._scope = TaskScope("leases", on_fault=context.on_fault)
         self._leader = LeaseLeader(context.components.require(Queues).host, new_key=context.entropy.random_id)
-        self._deduplication = Deduplication(context.replicas, disk=context.disk, scope=self._scope, pools=context.pools)
+        self._deduplication = Deduplication(
+            context.replicas, disk=context.disk, scope=self._scope, pools=context.pools, turns=context.turns
+        )
         self.leases = LeaseRouter(
             self._leader,
             self._deduplication,

@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from logcluster.config import NodeConfig
 from logcluster.model.errors import LogClusterError
 from logcluster.node import Node
+from logcluster.node.memory import following_pools
 from logcluster.observability import logs
 from logcluster.runtime import failpoints, process
 from logcluster.runtime.clock import SystemClock, block_ms
@@ -38,7 +39,7 @@ async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None, wa
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, node.end)
         process.tune_garbage_collector()
-        async with collecting_old_garbage(SystemClock()):
+        async with collecting_old_garbage(SystemClock()), following_pools(node):
             await node.wait_ended()
         log.info("shutting_down")
         await node.shut_down()

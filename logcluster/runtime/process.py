@@ -12,7 +12,7 @@ import ctypes
 import gc
 import resource
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from logcluster.model.errors import InvalidConfig
@@ -39,6 +39,12 @@ def tune_memory() -> bool:
         (M_ARENA_MAX, 2),
     )
     return all(mallopt(option, value) == 1 for option, value in settings)
+
+
+def release_free_memory() -> None:
+    """Return the heap's free pages to the system. By itself, glibc returns only those at its end. This blocks."""
+    with suppress(OSError, AttributeError):
+        ctypes.CDLL("libc.so.6").malloc_trim(ctypes.c_size_t(0))
 
 
 def raise_open_files_limit() -> int:

@@ -101,7 +101,7 @@ class LogManager:
         self._filesystem = filesystem
         self._lock = lock
         self._config_for = config_for
-        self._tail_cache = tail_cache
+        self.tail_cache = tail_cache
         self._on_directory_failure = on_directory_failure
         self._on_quarantine = on_quarantine
         self._logs: dict[TopicIdPartition, PartitionLog] = {}
@@ -243,7 +243,7 @@ class LogManager:
             metadata,
             context=context,
             config=config,
-            tail_cache=self._tail_cache,
+            tail_cache=self.tail_cache,
             on_failure=self._log_failed,
             before_truncation=self._lower_checkpoint,
             space=self.space,
@@ -342,7 +342,7 @@ class LogManager:
             metadata,
             context=context,
             config=config,
-            tail_cache=self._tail_cache,
+            tail_cache=self.tail_cache,
         )
         open_for_use = partial(self._new_log, metadata, context, config)
         directory = join(self.directory, name)

@@ -42,6 +42,13 @@ class TailCache:
         if len(order) > 2 * self.entry_count + _COMPACT_AFTER:
             self._order = deque(item for item in order if item[0].holds(item[1]))
 
+    def resize(self, size_bytes_max: int) -> None:
+        """Change the budget, and drop the oldest entries beyond it."""
+        self.size_bytes_max = size_bytes_max
+        while self.size_bytes > size_bytes_max and self._order:
+            oldest, serial = self._order.popleft()
+            oldest.drop_through(serial)
+
     def removed(self, entry_count: int, size_bytes: int) -> None:
         """Note that entries left a tail."""
         self.entry_count -= entry_count

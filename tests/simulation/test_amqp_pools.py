@@ -7,7 +7,7 @@ from pamqp.header import ContentHeader, ProtocolHeader
 from support.sim.teams import ANN, BOB, PASSWORD, ROOT, SETTINGS, Teams
 
 from logcluster.broker.catalog import client as catalog_client, writer
-from logcluster.broker.queues import bodies, log_reader, window
+from logcluster.broker.queues import bodies, log_reader
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.broker.relay.consuming.holders import DurableHolder
 from logcluster.model.cloud.messages import NewMessage
@@ -305,8 +305,8 @@ async def test_large_records_of_many_queues_are_read_a_few_at_a_time_and_not_all
     names = await ann.fan_out(8)
     for number in range(2, 10):
         await ann.call(Channel.OpenOk, Channel.Open(), channel=number)
-    scene.patch(window, "WINDOWS_SIZE_BYTES_MAX", 1_000_000)
     memory = scene.nodes[0].node.components.require(Queues).host.environment.memory
+    memory.resize(1_000_000)
     cut, cutting, samples = log_reader.LogReader._cut, set(), []
 
     async def cut_slowly(reader, stored):

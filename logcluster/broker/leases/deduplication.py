@@ -7,6 +7,7 @@ of records that are not committed yet. The check and the append then happen in o
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -33,16 +34,29 @@ from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.disk import DiskExecutor
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.wakeups import Signal, resolve
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
 
 PARTITION_IDS_MAX: Final = 1_000_000
-READ_SIZE_BYTES: Final = MIB
+READ_SIZE_BYTES: Final = MIB // 4
 SWEEP_INTERVAL_MS: Final = 5_000
 _HEADER_NAME: Final = MESSAGE_ID_HEADER.encode()
-_SeenId = tuple[bytes, int, int]
-"""The digest, offset and timestamp of a record."""
+_RECORD_COST: Final = 10
+
+
+class _Decoder:
+    """Takes one read at a time: all partitions of a failed broker load at once, and decoded records are large."""
+
+    def __init__(self, disk: DiskExecutor, turns: LoopBudget) -> None:
+        self._disk, self._turns, self._lock = disk, turns, asyncio.Lock()
+
+    async def visit(self, data: bytes, visitor: Callable[[DecodedRecord], None]) -> None:
+        async with self._lock:
+            for record in await self._disk.run(partial(_records_in, data)):
+                await self._turns.begin(_RECORD_COST)
+                visitor(record)
 
 
 class RecentIds:
@@ -84,7 +98,7 @@ class RecentIds:
         clock = replica.clock
         self.ids.forget_older(replica.config.message_deduplication_ms, clock.monotonic_ms(), clock.now_ms())
 
-    async def load(self, disk: DiskExecutor, user: str) -> None:
+    async def load(self, disk: DiskExecutor, decoder: _Decoder, user: str) -> None:
         """Read the IDs of the window from the log, at this user's expense. After a failure, it can be repeated."""
         replica, self.ids = self._leadership.replica, MessageIds()
         end_offset, wall_ms = replica.log.log_end_offset, replica.clock.now_ms()
@@ -92,12 +106,16 @@ class RecentIds:
             since_ms = max(0, wall_ms - replica.config.message_deduplication_ms)
             # The age of a record from the future is unknown, and a duplicate is better than a dropped message.
             until_ms = stamp_ms(replica.clock) + replica.config.message_deduplication_ms
+
+            def remember(record: DecodedRecord) -> None:
+                timestamp_ms = max(0, record.timestamp)
+                if since_ms <= timestamp_ms <= until_ms and (digest := _digest(record)) is not None:
+                    self.ids.add(digest, record.offset, min(timestamp_ms, wall_ms), user)
+
             offset = await find_recent(replica, since_ms, disk, end_offset=end_offset)
             while (offset := max(offset, replica.start_offset)) < end_offset and not self._leadership.is_over:
-                found, offset = await _read_ids(replica, offset, end_offset, disk)
-                for digest, record_offset, timestamp_ms in found:
-                    if since_ms <= timestamp_ms <= until_ms:
-                        self.ids.add(digest, record_offset, min(timestamp_ms, wall_ms), user)
+                data, offset = await _read(replica, offset, end_offset, disk)
+                await decoder.visit(data, remember)
                 self.recount()
                 if (pool := self.account.pool).held_by(user) > 2 * pool.share_bytes:
                     # Any producer can write the header, so the log may have far more IDs than a leader would accept.
@@ -114,10 +132,12 @@ class RecentIds:
 class Deduplication:
     """De-duplicates the appends to the partitions that this broker leads."""
 
-    def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, scope: TaskScope, pools: Pools) -> None:
+    def __init__(
+        self, partitions: PartitionFinder, *, disk: DiskExecutor, scope: TaskScope, pools: Pools, turns: LoopBudget
+    ) -> None:
         self._pools, self._pool = pools, pools["message_ids"]
         self._partitions = partitions
-        self._disk = disk
+        self._disk, self._decoder = disk, _Decoder(disk, turns)
         self._scope = scope
         self._recent: dict[Leadership, RecentIds] = {}
         self._sweep_timer: asyncio.TimerHandle | None = None
@@ -171,7 +191,7 @@ class Deduplication:
             if not recent.is_loading:
                 self._check_room(recent, user, 1)
                 recent.is_loading, recent.failure = True, None
-                self._scope.spawn(recent.load(self._disk, user), name="message-ids")
+                self._scope.spawn(recent.load(self._disk, self._decoder, user), name="message-ids")
             await recent.changed.wait(timeout_ms)
         replica = leadership.replica
         if leadership.is_over:
@@ -234,23 +254,21 @@ def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, Decode
         ids.mark(replica.log.log_end_offset, replica.clock.monotonic_ms())
 
 
-async def _read_ids(replica: Replica, offset: int, end_offset: int, disk: DiskExecutor) -> tuple[list[_SeenId], int]:
-    """Return the de-duplicated records of one read, and the next offset."""
+async def _read(replica: Replica, offset: int, end_offset: int, disk: DiskExecutor) -> tuple[bytes, int]:
+    """Return the batches of one read, and the next offset."""
     try:
         read, _ = await read_batches(replica, offset, disk, size_bytes_max=READ_SIZE_BYTES, end_offset=end_offset)
     except OffsetOutOfRange:
         if offset < replica.start_offset:
-            return [], offset  # deleted in the meantime
+            return b"", offset  # deleted in the meantime
         raise
-    return await disk.run(partial(_ids_in, read.data)), max(read.next_offset, offset + 1)
+    return read.data, max(read.next_offset, offset + 1)
 
 
-def _ids_in(data: bytes) -> list[_SeenId]:
+def _records_in(data: bytes) -> list[DecodedRecord]:
     found = []
     for position, header in iterate_headers(data) if _HEADER_NAME in data else ():
         # Other batches can only have copies of the header, as dead letters do.
         if not header.has_producer and header.codec is Compression.NONE:
-            for record in decode_records(data[position : position + header.size_bytes]):
-                if (digest := _digest(record)) is not None:
-                    found.append((digest, record.offset, max(0, record.timestamp)))
+            found += decode_records(data[position : position + header.size_bytes])
     return found

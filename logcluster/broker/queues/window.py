@@ -28,11 +28,18 @@ class WindowMemory:
         windows: those that have batches. The one that has gone longest without a new batch is first.
     """
 
-    __slots__ = ("size_bytes", "windows")
+    __slots__ = ("size_bytes", "size_bytes_max", "windows")
 
     def __init__(self) -> None:
         self.size_bytes = 0
         self.windows: dict[RecordWindow, None] = {}
+        self.size_bytes_max = WINDOWS_SIZE_BYTES_MAX
+
+    def resize(self, size_bytes_max: int) -> None:
+        """Change the budget. The newest window is spared, because one batch may exceed it."""
+        self.size_bytes_max = size_bytes_max
+        while len(self.windows) > 1 and self.size_bytes > size_bytes_max:
+            next(iter(self.windows))._remove(-1)
 
 
 class HeldBatch:
@@ -103,11 +110,11 @@ class RecordWindow:
     def _push_out(self, newest: HeldBatch) -> None:
         windows = self._memory.windows
         windows.pop(self, None)
-        while windows and self._memory.size_bytes > WINDOWS_SIZE_BYTES_MAX:
+        while windows and self._memory.size_bytes > self._memory.size_bytes_max:
             next(iter(windows))._remove(-1)  # its last batch is the one that it needs last
         windows[self] = None
         while len(self._batches) > 1 and (
-            self.size_bytes > WINDOW_SIZE_BYTES_MAX or self._memory.size_bytes > WINDOWS_SIZE_BYTES_MAX
+            self.size_bytes > WINDOW_SIZE_BYTES_MAX or self._memory.size_bytes > self._memory.size_bytes_max
         ):
             probe("queue.window.pushed_out")
             self._remove(-1 if self._batches[0] is newest else 0)

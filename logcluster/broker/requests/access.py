@@ -130,6 +130,7 @@ _LOOKING: Final = frozenset(
 )
 _NEVER_INTERNAL: Final = (Operation.WRITE_TOPIC, Operation.DELETE_RECORDS)
 _OF_MQTT: Final = frozenset(operation for operation in Operation if operation.name.endswith("_MQTT"))
+_OF_FILTERS: Final = (Operation.SUBSCRIBE_MQTT, Operation.SHARE_MQTT)
 _WITHOUT_USERS: Final = RightsImage()
 
 
@@ -401,6 +402,8 @@ class Access:
         key = caller, operation, name
         decision = self._mqtt_decisions.get(key)
         if decision is None:
+            if operation in _OF_FILTERS:  # asked once per subscription, so they would only displace topics
+                return self._judge(caller, operation, name)
             if self._mqtt_decision_bytes >= MQTT_DECISION_BYTES_MAX:
                 self._forget_mqtt_decisions()
             self._mqtt_decision_bytes += _MQTT_DECISION_OVERHEAD_BYTES + getsizeof(name) + getsizeof(caller.client_id)

@@ -190,3 +190,10 @@ def test_mqtt_decisions_are_bounded_and_evict_no_others(monkeypatch: pytest.Monk
             access.check(LAMP, PUBLISH, f"{number}/{'x' * 4_000}")
     assert 0 < len(secured._mqtt_decisions) <= 25
     assert (len(secured._decisions), len(opened._mqtt_decisions)) == (1, 1)
+
+
+def test_decisions_about_filters_are_not_cached() -> None:
+    access = access_by(allow("a/#"))
+    for operation in (Operation.SUBSCRIBE_MQTT, Operation.SHARE_MQTT):
+        assert [access.may(LAMP, operation, name) for name in ("a/+", "b/+")] == [True, False]
+    assert not access._mqtt_decisions and not access._decisions

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import weakref
+from contextlib import nullcontext
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
@@ -39,7 +40,9 @@ async def test_old_cycles_are_freed_unless_the_heap_is_large(monkeypatch, new_bl
     monkeypatch.setattr(program, "SystemClock", lambda: MagicMock(sleep_ms=tick, monotonic_ms=int))
     monkeypatch.setattr(program.process, "tune_garbage_collector", lambda: None)
     monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", lambda *_: None)
+    monkeypatch.setattr(program, "following_pools", MagicMock(return_value=nullcontext()))
     await program.serve(MagicMock())
+    program.following_pools.assert_called_once_with(node)
     node.shut_down.assert_awaited_once()
 
 

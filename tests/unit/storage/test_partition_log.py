@@ -426,7 +426,7 @@ def test_epoch_ends_are_answered(storage: Any) -> None:
 
 
 def test_tail_memory_is_bounded_over_all_logs(storage: Any, batch: Any) -> None:
-    cache = storage.manager._tail_cache
+    cache = storage.manager.tail_cache
     cache.size_bytes_max = 20_000
     logs = [storage.manager.get_or_create(TopicPartition("t", number), bytes([number]) * 16) for number in range(5)]
     for number in range(300):
@@ -464,7 +464,7 @@ def test_memory_returns_all_that_fits_from_any_offset(storage: Any, batch: Any) 
 
 def test_deleted_records_leave_memory(storage: Any, batch: Any) -> None:
     storage.append(5)
-    cache = storage.manager._tail_cache
+    cache = storage.manager.tail_cache
     storage.log.advance_log_start(7)
     assert cache.entry_count == 2
     assert storage.log.read_tail(7, size_bytes_max=10_000, end_offset=10).data == batch(6) + batch(8)
