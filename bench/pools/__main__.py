@@ -17,18 +17,26 @@ from collections.abc import Collection
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from bench.pools.broker import DISK_POOLS, Broker
+from bench.pools.broker import Broker
 from bench.pools.probes import probe_all
 from bench.pools.steps import STEPS, repeat
 from bench.pools.wire import Refused
 from logcluster.config.pools import SHARE_DIVISORS, PoolsSection
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB, MIB
+from logcluster.node.memory import DISK_POOLS
 from logcluster.runtime.process import raise_open_files_limit
 
 POOLS = list(PoolsSection().sizes())
 CONNECTION_POOLS = (
-    *("connection_buffers", "delivery_buffers", "unconfirmed_messages", "queue_bodies"),
+    *(
+        "connection_buffers",
+        "delivery_buffers",
+        "unconfirmed_messages",
+        "queue_bodies",
+        "delivery_spool",
+        "mqtt_windows",
+    ),
     *("amqp_channels", "amqp_commands", "amqp_messages", "mqtt_deliveries", "mqtt_qos2", "mqtt_requests"),
 )
 # The second user keeps a little, and deleted schedules are remembered for a while.
@@ -143,6 +151,7 @@ async def measure(options: argparse.Namespace, directory: Path) -> int:
                 trial.harm.append(watch.result())
             watch.cancel()
             run.cancel()
+            await broker.kill()
     finally:
         broker.disconnect()
         await broker.kill()

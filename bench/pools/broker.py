@@ -19,10 +19,10 @@ from logcluster.model.limits import KIB, MIB
 
 HOST = "127.0.0.1"
 PASSWORD = "bench-password"
-DISK_POOLS = {"mqtt_queued": 512 * MIB, "mqtt_retained": 64 * MIB}
-"""These are made smaller, to save time. The memory pools have their default sizes."""
+SMALLER_POOLS = {"mqtt_queued": 512 * MIB, "mqtt_retained": 64 * MIB}
+"""These disk pools are made smaller, to save time. The memory pools have their default sizes."""
 SETTINGS = {
-    "pools": {f"{name}_bytes_max": size for name, size in DISK_POOLS.items()},
+    "pools": {f"{name}_bytes_max": size for name, size in SMALLER_POOLS.items()},
     "groups": {"partitions": None, "session_timeout_max_ms": 1_800_000},  # members stay without heartbeats
     "security": {"open_metrics": True},
 }
@@ -82,7 +82,7 @@ class Broker:
         self.client = await enter(self.connect("a"))
 
     async def watch(self, cap_mib: int) -> str:
-        """Follow the resident memory until the broker dies or is killed, and return which it was."""
+        """Follow the resident memory until the broker dies or exceeds the cap, and return which it was."""
         while self.peak_mib <= cap_mib:
             await asyncio.sleep(0.05)
             pid = self.processes.pid(0)
@@ -91,7 +91,6 @@ class Broker:
             with suppress(OSError, ValueError):  # it is restarting
                 peak, resident = re.findall(r"Vm(?:HWM|RSS):\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
                 self.resident_mib, self.peak_mib = int(resident) // KIB, max(self.peak_mib, int(peak) // KIB)
-        await self.kill()
         return f"the broker exceeded {cap_mib} MiB"
 
     async def metrics(self) -> Metrics:

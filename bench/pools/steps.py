@@ -203,11 +203,21 @@ async def mqtt_retained(broker: Broker) -> None:
         await asyncio.sleep(0.03)  # the pool lags behind the writes
 
 
-@step(slack=MIB)
+@step(slack=24 * MIB)
+async def mqtt_windows(broker: Broker) -> None:
+    """100 subscribers that acknowledge none of 1,000 messages. Their windows shrink at half of the share."""
+    for client in await Mqtt.many(broker, 100):
+        await client.subscribe("a/w")
+    await (await Mqtt.open(broker)).publish("a/w", b"x", count=1_000)
+    await asyncio.sleep(3)
+
+
+@step(slack=4 * MIB)
 async def mqtt_deliveries(broker: Broker) -> None:
-    """70 subscribers that do not acknowledge messages of 500 KB."""
-    for client in await Mqtt.many(broker, 70):
+    """150 subscribers that do not read messages of 500 KB."""
+    for client in await Mqtt.many(broker, 150):
         await client.subscribe("a/d")
+        client.transport.pause_reading()
     await (await Mqtt.open(broker)).publish("a/d", urandom(500_000), count=2)
     await asyncio.sleep(3)
 
@@ -301,16 +311,28 @@ async def connection_buffers(broker: Broker) -> None:
         await asyncio.sleep(0.05)
 
 
-@step(slack=7 * MIB)
-async def delivery_buffers(broker: Broker) -> None:
-    """150 AMQP consumers that do not read messages of 7 MB."""
-    clients, records = await Amqp.many(broker, 150), batch(bytes(7_000_000), compression=Compression.ZSTD)
-    await clients[0].call(Queue.Declare, queue="a.queue")
-    broker.cleanups.append(partial(broker.admin.routing.delete_queue, "a.queue"))
-    await (await Kafka.open(broker)).produce("amqp.a.queue", records, count=200)
+async def stall_consumers(broker: Broker, queue: str, count: int) -> None:
+    clients, records = await Amqp.many(broker, count), batch(bytes(7_000_000), compression=Compression.ZSTD)
+    await clients[0].call(Queue.Declare, queue=queue)
+    broker.cleanups.append(partial(broker.admin.routing.delete_queue, queue))
+    await (await Kafka.open(broker)).produce(f"amqp.{queue}", records, count=count + 10)
     for client in clients:
-        client.stall(encode(1, Basic.Consume, queue="a.queue"))
+        client.stall(encode(1, Basic.Consume, queue=queue))
     await asyncio.sleep(10)
+
+
+@step(slack=17 * MIB)
+async def delivery_buffers(broker: Broker) -> None:
+    """150 AMQP consumers that do not read messages of 7 MB. Beyond 3/4 of the share, these are spooled."""
+    await stall_consumers(broker, "a.buffered", 150)
+
+
+@step()
+async def delivery_spool(broker: Broker) -> None:
+    """50 more such consumers, after the spool has been reduced so that 64 MiB of the share are left."""
+    share = (await broker.metrics()).used["delivery_spool"] + 64 * MIB
+    await broker.admin.alter_settings({"pools.delivery_spool_bytes_max": str(2 * share)})
+    await stall_consumers(broker, "a.spooled", 50)
 
 
 @step()
@@ -333,6 +355,14 @@ async def large_fetches(broker: Broker) -> None:
     for client in clients:
         client.send(fetch(topic, 50 * MIB))
     await repeat(lambda client, _: client.response(), clients, 40)
+
+
+@step(is_optional=True)
+async def grpc_responses(broker: Broker) -> None:
+    """100 groups that lease 10 MB at once over gRPC."""
+    topic = await filled_topic(broker, "a.grpc", batch(urandom(1_000_000)), 14)
+    async with broker.connect("a", transport="grpc") as client:
+        await repeat(lambda _, n: client.leases(topic, group=f"a.h{n}").receive(10, wait_ms=20_000), range(100), 100)
 
 
 @step(is_optional=True)
