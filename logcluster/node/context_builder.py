@@ -25,6 +25,7 @@ from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
+from logcluster.core.replication.producer_budget import ProducerBudget
 from logcluster.model.authors import AUTHORS_LEVEL
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
@@ -92,6 +93,7 @@ class ContextBuilder:
         pools = Pools(clock, config.pools, has_shares=lambda: not broker.loader.image.rights.is_open)
         environment.settings.watch(lambda current: current.pools, pools.resize)
         hosted, link = HostedReplicas(broker.replicas, clock), TransactionLink(components)
+        broker.replicas.bound_producers(producers := ProducerBudget(pools["producers"]))
         produce = ProduceHandler(
             broker.replicas,
             clock=clock,
@@ -105,6 +107,7 @@ class ContextBuilder:
             storage=broker.storage_quotas,
             new_logs=broker.replicas.new_logs,
             end_turn=self._turn_end.run,
+            producers=producers,
         )
         produce.may_be_replaced = broker.isolation.may_be_replaced
         budget = security.request_budget(access)

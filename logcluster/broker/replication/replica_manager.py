@@ -33,6 +33,7 @@ from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
+from logcluster.core.replication.producer_budget import ProducerBudget
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import CorruptLog, LogClusterError, StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -290,6 +291,10 @@ class ReplicaManager:
     def unheld_offset(self, replica: Replica, offset: int) -> int:
         """See `ReplicaUpkeep.unheld_offset`."""
         return self._upkeep.unheld_offset(replica.log, offset)
+
+    def bound_producers(self, budget: ProducerBudget) -> None:
+        """Count the producer state of all replicas in this budget."""
+        self._upkeep.producer_budget = budget
 
     def note_trimmed(self, key: TopicIdPartition) -> None:
         """See `ReplicaUpkeep.note_trimmed`."""

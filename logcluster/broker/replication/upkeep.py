@@ -24,6 +24,7 @@ from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
+from logcluster.core.replication.producer_budget import SWEEP_INTERVAL_MS, ProducerBudget
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicIdPartition
@@ -50,6 +51,8 @@ SPACE_CHECK_MS: Final = 1_000
 """Others write to the disk, too. While it is short of room, every turn looks."""
 TRIMMED_PER_TURN: Final = 5
 """Deleting the active segment of a log starts a new one, which waits for the disk."""
+SWEPT_PRODUCERS_PER_TURN: Final = 10_000
+SWEPT_PARTITION_COST: Final = 20
 EARLY_RETENTION_MS: Final = 2_000
 """So often retention runs while the disk is short of room."""
 
@@ -88,6 +91,7 @@ class ReplicaUpkeep:
         self.release: Callable[[Partition, int], int] | None = None
         self.may_delete: Callable[[], bool] = lambda: True
         self.read_offset: Callable[[TopicIdPartition, int], int] = lambda _, offset: offset
+        self.producer_budget: ProducerBudget | None = None
         self.holds = DeletionHolds()
         self._hosted = hosted
         self.settings = settings
@@ -136,7 +140,7 @@ class ReplicaUpkeep:
         settings = self.settings
         start_ms = clock.monotonic_ms()
         next_in_sync_ms = start_ms + settings.in_sync_check_interval_ms
-        last_checkpoint_ms = last_retention_ms = start_ms
+        last_checkpoint_ms = last_retention_ms = last_sweep_ms = start_ms
         next_queues_ms = start_ms + QUEUES_CHECK_MS
         while True:
             await wait_for_tick(clock, TURN_MS)
@@ -165,6 +169,22 @@ class ReplicaUpkeep:
             if now_ms >= last_retention_ms + settings.retention_check_interval_ms:
                 last_retention_ms = now_ms
                 await self.apply_retention(now_ms)
+            if now_ms >= last_sweep_ms + SWEEP_INTERVAL_MS and self.producer_budget is not None:
+                last_sweep_ms = now_ms
+                await self._sweep_producers(self.producer_budget, now_ms)
+
+    async def _sweep_producers(self, budget: ProducerBudget, now_ms: int) -> None:
+        cost = 0
+        for partition in list(self._hosted):
+            if count := len(partition.producers):
+                # Without a leader, a producer that seems idle may be waiting to retry.
+                has_leader = partition.leader_id is not None
+                budget.sweep(partition.producers, partition.high_watermark if has_leader else 0, now_ms)
+                cost += count + SWEPT_PARTITION_COST
+            if cost >= SWEPT_PRODUCERS_PER_TURN:
+                cost = 0
+                await self._clock.sleep_ms(0)
+        budget.end_sweep(now_ms)
 
     def expire_waiters(self, now_ms: int) -> None:
         """Fail produce requests whose time is over."""

@@ -22,6 +22,8 @@ from logcluster.broker.requests.batch_checks import CheckedBatch, unexpected
 from logcluster.broker.requests.batch_keys import check_keys
 from logcluster.broker.requests.batch_times import AHEAD_WARNING_MS, AheadWarnings, plain_times, settle_times
 from logcluster.broker.requests.partitions import NamesPartition
+from logcluster.core.replication.producer_budget import ProducerBudget
+from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, NotEnoughReplicas, OutOfOrderSequenceNumber
 from logcluster.model.limits import KIB
@@ -96,12 +98,20 @@ class AppendBatcher:
         end_turn: sends the offered batches to followers; called with the last batches of a turn.
     """
 
-    def __init__(self, *, clock: Clock, turns: LoopBudget, end_turn: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        turns: LoopBudget,
+        end_turn: Callable[[], None] | None = None,
+        producers: ProducerBudget | None = None,
+    ) -> None:
         self.places: dict[tuple[int, str, int, bytes], Place] = {}
         """Those of this turn, by the `id` of the caller, and topic, partition and topic id as named by the request."""
         self._clock = clock
         self._ahead_warnings = AheadWarnings(clock)
         self._turns = turns
+        self._producers = producers
         self._end_turn = end_turn
         self._waiting: dict[Partition, list[Waiting]] = {}
 
@@ -147,6 +157,8 @@ class AppendBatcher:
         batches: list[NewBatch] = []
         members: list[Member] = []
         size_bytes = 0
+        producers = partition.producers
+        new_users: dict[int, str] = {}
         for checked, call, part, leader_epoch in waiting:
             try:
                 if leadership is None or leader_epoch is not None:
@@ -179,10 +191,31 @@ class AppendBatcher:
             ):
                 call.settle(part, NotEnoughReplicas("the producer's previous batch has failed; retry in order"))
                 continue
+            if (
+                header.producer_id >= 0
+                and ((entry := producers.get(header.producer_id)) is None or entry.user is None)
+                and not self._admit(producers, header, (call, part), new_users)
+            ):
+                continue
             batches.append(new)
             members.append((call, part))
         if leadership is not None and members:
             _append_together(leadership, batches, members, self._end_turn if is_last else None)
+        producers.set_users(new_users)
+
+    def _admit(self, producers: ProducerStates, header: BatchHeader, member: Member, new_users: dict[int, str]) -> bool:
+        """Note the user of a producer that has none yet, or refuse its batch."""
+        (call, part), producer_id = member, header.producer_id
+        user = "" if call.caller.is_node else call.caller.principal
+        if user and self._producers is not None and producer_id not in new_users and producers.get(producer_id) is None:
+            batch = producer_id, header.producer_epoch, header.base_sequence
+            try:
+                self._producers.admit(user, producers, batch, self._clock.monotonic_ms())
+            except LogClusterError as error:
+                call.settle(part, error)
+                return False
+        new_users[producer_id] = user
+        return True
 
 
 def _check_queues(leadership: Leadership, caller: Caller, header: BatchHeader) -> None:

@@ -31,6 +31,7 @@ from logcluster.broker.requests.transactional_batches import (
     check_transactional,
 )
 from logcluster.broker.requests.typed_records import NewRecords, ProducerSequence, fill_in_steps
+from logcluster.core.replication.producer_budget import ProducerBudget
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     InvalidProducerEpoch,
@@ -167,7 +168,7 @@ class ProduceHandler:
         end_turn: see `AppendBatcher`.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the services of a node
         self,
         partitions: PartitionFinder,
         *,
@@ -180,6 +181,7 @@ class ProduceHandler:
         joiner: TransactionJoiner | None = None,
         new_logs: NewLogs | None = None,
         end_turn: Callable[[], None] | None = None,
+        producers: ProducerBudget | None = None,
     ) -> None:
         self._partitions = partitions
         self._new_logs = new_logs
@@ -192,7 +194,7 @@ class ProduceHandler:
         self._disk = disk
         turns = turns or LoopBudget()
         self._checks = BatchChecks(disk=disk, turns=turns, is_deep=deep_check)
-        self._appends = AppendBatcher(clock=clock, turns=turns, end_turn=end_turn)
+        self._appends = AppendBatcher(clock=clock, turns=turns, end_turn=end_turn, producers=producers)
         self.errors: Counter[str] = Counter()
         """Partitions that were refused, by the error's name."""
 

@@ -5,7 +5,8 @@ The leader checks it before an append. Every replica records its appends, so a n
 rebuilt by replaying batch headers, starting from a snapshot beside the log that contains all five batches.
 
 Invariants: a producer's batches ascend by offset. A known epoch decreases only through truncation. Memory is bounded by
-`producers_max`: the least recently used producer is evicted and counted in `evicted_count`.
+`producers_max`: the least recently used producer is evicted and counted in `evicted_count`. `ProducerBudget` bounds
+the sum over a broker's replicas.
 
 Expiry must not lower a known epoch while a batch may be in flight (KAFKA-9144), so it counts from when this process
 last saw the producer, and takes a day by default. That time is monotonic and never leaves the process. A wall clock can
@@ -21,6 +22,7 @@ The order of checks is in docs/protocol/producer.md. Sources: KIP-98, KIP-360.
 from __future__ import annotations
 
 import struct
+import sys
 import zlib
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -47,6 +49,8 @@ _SNAPSHOT_CRC_START: Final = 10
 _SNAPSHOT_ENTRY: Final = struct.Struct(">qhqB")
 """Producer id, epoch, 0 (older versions: a wall-clock time, which is ignored), number of batches."""
 _SNAPSHOT_BATCH: Final = struct.Struct(">iiqqq")
+_LAST_BATCH: Final = -_SNAPSHOT_BATCH.size
+_KEPT_BATCHES: Final = slice((PRODUCER_BATCHES_REMEMBERED - 1) * _LAST_BATCH, None)
 _SNAPSHOT_TRANSACTIONS: Final = struct.Struct(">qIII")
 """Offset of the last marker; how many producers with markers, open and ended transactions follow."""
 _SNAPSHOT_MARKER: Final = struct.Struct(">qiq")
@@ -72,15 +76,18 @@ class ProducerEntry:
     """The state of one producer ID."""
 
     __slots__ = (
-        "batches", "committed_after", "coordinator_epoch", "fenced", "is_pinned", "last_seen_ms", "marker_number",
-        "marker_offset", "producer_epoch",
+        "committed_after", "coordinator_epoch", "fenced", "is_pinned", "last_seen_ms", "marker_number",
+        "marker_offset", "producer_epoch", "user", "window",
     )  # fmt: skip
 
     def __init__(self, producer_epoch: int, last_seen_ms: int) -> None:
         self.producer_epoch = producer_epoch
         self.last_seen_ms = last_seen_ms
         """Monotonic time of the last append, or of reading it back from the disk."""
-        self.batches: list[ProducerBatch] = []
+        self.window = b""
+        """The remembered batches as in a snapshot, which takes a fraction of the memory of tuples."""
+        self.user: str | None = None
+        """Who has first written with it to this broker; empty for a node. Not stored."""
         self.fenced: tuple[int, list[ProducerBatch]] | None = None
         """The epoch and the batches that a marker has fenced outside a transaction; None if unknown. Not stored."""
         self.is_pinned = False
@@ -93,6 +100,20 @@ class ProducerEntry:
         """Transactions of this producer epoch up to this number have ended here; -1 if none is known to."""
         self.committed_after: int | None = None
         """If the newest marker is known to be a commit, the offset of the marker before it. Not stored."""
+
+    @property
+    def batches(self) -> list[ProducerBatch]:
+        """A copy of the remembered batches, oldest first."""
+        return list(map(ProducerBatch._make, _SNAPSHOT_BATCH.iter_unpack(self.window)))
+
+    @property
+    def last_offset(self) -> int:
+        """The end of the newest batch, inclusive; -1 if there is none."""
+        return _SNAPSHOT_BATCH.unpack_from(self.window, _LAST_BATCH)[3] if self.window else -1
+
+    def is_settled(self, high_watermark: int) -> bool:
+        """Whether all that it has written is committed, and it neither has an open transaction nor fences an epoch."""
+        return not self.is_pinned and self.fenced is None and max(self.last_offset, self.marker_offset) < high_watermark
 
     def may_be_aborted(self, batch: ProducerBatch) -> bool:
         """Whether a batch of the current epoch belongs to a transaction that has ended, and may not have committed."""
@@ -125,18 +146,23 @@ class ProducerStates:
     def __len__(self) -> int:
         return len(self._entries)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether a new producer would evict another one."""
+        return len(self._entries) >= self._producers_max
+
     def get(self, producer_id: int) -> ProducerEntry | None:
         """What is known of this producer, or None."""
         return self._entries.get(producer_id)
 
     def entries(self) -> Iterable[tuple[int, ProducerEntry]]:
-        """Everyone who is remembered, by producer id."""
+        """The producer IDs and their entries, least recently used first."""
         return self._entries.items()
 
     def can_miss_gap(self, producer_id: int) -> bool:
         """Whether a producer's sequence is unknown or may be reused, so that a missing batch can go unnoticed."""
         entry = self._entries.get(producer_id)
-        return entry is None or not entry.batches or entry.may_be_aborted(entry.batches[-1])
+        return entry is None or not entry.window or entry.may_be_aborted(entry.batches[-1])
 
     def check_append(
         self, producer_id: int, producer_epoch: int, base_sequence: int, record_count: int
@@ -158,13 +184,14 @@ class ProducerStates:
                 probe("producer.unknown_in_mid_sequence")
             return None  # the state may have expired, or been deleted with the data
         known_epoch = entry.producer_epoch
-        batches = entry.batches
+        window = entry.window
         if producer_epoch == known_epoch:
-            expected = advance_sequence(batches[-1].last_sequence, 1) if batches else 0
-            if base_sequence == expected or (not batches and entry.marker_number >= 0):
+            expected = (_SNAPSHOT_BATCH.unpack_from(window, _LAST_BATCH)[1] + 1) % _SEQUENCE_MODULUS if window else 0
+            if base_sequence == expected or (not window and entry.marker_number >= 0):
                 # The common case. No remembered batch starts here: five batches do not go round 2^31 sequences.
                 # A producer that keeps its epoch may have written here so long ago that only its last marker is known.
                 return None
+            batches = entry.batches
             batch = _find(batches, base_sequence, record_count)
             is_used = bool(batches) and advance_sequence(expected, -base_sequence) <= SEQUENCE_MAX // 2
             if is_used and entry.may_be_aborted(batch or batches[-1]):
@@ -225,23 +252,21 @@ class ProducerStates:
             probe("producer.new_epoch_accepted")
             if base_sequence >= 0 or entry.is_pinned or entry.marker_number >= 0:
                 entry.fenced = None
-            elif entry.batches:
+            elif entry.window:
                 entry.fenced = entry.producer_epoch, entry.batches
             entry.producer_epoch = producer_epoch
-            entry.batches = []
+            entry.window = b""
             entry.marker_number = -1
         entries[producer_id] = entry
         entry.last_seen_ms = now_ms
         if base_sequence < 0:
             return
-        batches = entry.batches
-        if len(batches) >= PRODUCER_BATCHES_REMEMBERED:
-            del batches[0]
         last_sequence = base_sequence + last_offset - base_offset
         if last_sequence > SEQUENCE_MAX:
             probe("producer.sequence_wrapped")
             last_sequence -= _SEQUENCE_MODULUS
-        batches.append(ProducerBatch(base_sequence, last_sequence, base_offset, last_offset, timestamp_ms))
+        batch = _SNAPSHOT_BATCH.pack(base_sequence, last_sequence, base_offset, last_offset, timestamp_ms)
+        entry.window = entry.window[_KEPT_BATCHES] + batch
 
     def record_transactional(self, producer_id: int, base_offset: int, marker: ControlRecord | None = None) -> None:
         """What `record` was told of last belongs to a transaction.
@@ -267,6 +292,12 @@ class ProducerStates:
         entry = self._entries[producer_id]
         entry.marker_number = max(entry.marker_number, number)
 
+    def set_users(self, users: dict[int, str]) -> None:
+        """Set the users of these producer IDs, as far as they are known."""
+        for producer_id, user in users.items():
+            if (entry := self._entries.get(producer_id)) is not None:
+                entry.user = sys.intern(user)
+
     def _evict(self) -> None:
         for producer_id, entry in self._entries.items():
             if not entry.is_pinned:
@@ -283,11 +314,17 @@ class ProducerStates:
             for producer_id, entry in self._entries.items()
             if entry.last_seen_ms < limit_ms and not entry.is_pinned
         ]
-        for producer_id in due:
+        self.forget(due)
+        return len(due)
+
+    def forget(self, producer_ids: list[int]) -> None:
+        """Remove expired producers."""
+        for producer_id in producer_ids:
             probe("producer.state.expired")
             del self._entries[producer_id]
-        self.expired_count += len(due)
-        return len(due)
+        self.expired_count += len(producer_ids)
+        if len(producer_ids) > len(self._entries):
+            self._entries = dict(self._entries)  # a dict does not shrink by itself
 
     def must_rebuild_after_truncation(self, offset: int) -> bool:
         """Whether anything remembered lies at or after `offset`.
@@ -295,7 +332,7 @@ class ProducerStates:
         Then the state before it is lost (older batches left the window) and must be read from snapshot and log again.
         """
         return self.transactions.last_marker_offset >= offset or any(
-            entry.batches and entry.batches[-1].last_offset >= offset for entry in self._entries.values()
+            entry.last_offset >= offset for entry in self._entries.values()
         )
 
     def remembered_offsets(self) -> list[int]:
@@ -312,10 +349,10 @@ class ProducerStates:
         for producer_id, entry in self._entries.items():
             batches = [batch for batch in entry.batches if batch.last_offset < offset]
             has_marker = 0 <= entry.marker_offset < offset
-            if not batches and (entry.batches or not has_marker):
+            if not batches and (entry.window or not has_marker):
                 continue
             kept = earlier._entries[producer_id] = ProducerEntry(entry.producer_epoch, entry.last_seen_ms)
-            kept.batches = batches
+            kept.window = entry.window[: len(batches) * _SNAPSHOT_BATCH.size]
             if has_marker:
                 kept.coordinator_epoch = entry.coordinator_epoch
                 kept.marker_offset, kept.marker_number = entry.marker_offset, entry.marker_number
@@ -334,8 +371,8 @@ class ProducerStates:
         """Write everything remembered below `offset`, the end of the log, as checksummed bytes."""
         parts = [struct.pack(">qI", offset, len(self._entries))]
         for producer_id, entry in self._entries.items():
-            parts.append(_SNAPSHOT_ENTRY.pack(producer_id, entry.producer_epoch, 0, len(entry.batches)))
-            parts.extend(_SNAPSHOT_BATCH.pack(*batch) for batch in entry.batches)
+            batch_count = len(entry.window) // _SNAPSHOT_BATCH.size
+            parts += _SNAPSHOT_ENTRY.pack(producer_id, entry.producer_epoch, 0, batch_count), entry.window
         version = _SNAPSHOT_VERSION
         if self.transactions.last_marker_offset >= 0 or self.transactions.open:
             version = _SNAPSHOT_VERSION_WITH_TRANSACTIONS
@@ -387,9 +424,8 @@ class ProducerStates:
             producer_id, producer_epoch, _, batch_count = _SNAPSHOT_ENTRY.unpack_from(data, position)
             position += _SNAPSHOT_ENTRY.size
             entry = ProducerEntry(producer_epoch, now_ms)
-            for _ in range(batch_count):
-                entry.batches.append(ProducerBatch(*_SNAPSHOT_BATCH.unpack_from(data, position)))
-                position += _SNAPSHOT_BATCH.size
+            entry.window = bytes(data[position : position + batch_count * _SNAPSHOT_BATCH.size])
+            position += len(entry.window)
             entries[producer_id] = entry
         self.transactions = TransactionStates()
         if version >= _SNAPSHOT_VERSION_WITH_TRANSACTIONS:

@@ -245,7 +245,8 @@ def test_a_stored_batch_that_the_new_leader_has_already_deleted_is_not_stored_ag
     scene = Scene()
     for _, data in scene.pipeline(3):
         scene.leader.append(data)
-    del scene.leader.producers.get(7).batches[:-1]
+    entry = scene.leader.producers.get(7)
+    entry.window = entry.window[-len(entry.window) // len(entry.batches) :]
     scene.outbox.redirect()
     scene.finish()
     assert (scene.leader.log, scene.failed) == ([0, 1, 2, 3], {})
