@@ -1,9 +1,11 @@
 """Which producers a broker admits and forgets when their state takes much memory."""
 
 import tracemalloc
+from types import SimpleNamespace
 
 import pytest
 
+from logcluster.broker.replication.upkeep import ReplicaUpkeep
 from logcluster.core.replication.producer_budget import ENTRY_BYTES, IDLE_MS_MIN, KEPT_COUNT, ProducerBudget
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.core.rights.pools import Pool
@@ -86,3 +88,13 @@ def test_nobody_is_refused_without_users_or_if_the_state_does_not_grow(options):
     broker.write("ann", range(20))
     broker.sweep(0)
     broker.admit()
+
+
+@pytest.mark.parametrize(("leader_id", "count"), [(None, 9), (0, 0)])
+async def test_producers_do_not_expire_early_while_their_partition_has_no_leader(leader_id, count):
+    broker = Broker()
+    broker.write("ann", range(9))
+    upkeep = SimpleNamespace(_hosted=[SimpleNamespace(producers=broker.states, leader_id=leader_id, high_watermark=9)])
+    for _ in range(2):
+        await ReplicaUpkeep._sweep_producers(upkeep, broker.budget, LATER_MS)
+    assert len(broker.states) == count
