@@ -183,6 +183,16 @@ async def message_ids(broker: Broker) -> None:
 
 
 @step()
+async def producers(broker: Broker) -> None:
+    """Idempotent producers that write once to 100 partitions."""
+    client, topic = await Kafka.open(broker), await broker.topic("a.producers", 100, {"flush.mode": "async"})
+    while True:
+        producer = await client.ask(InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=0), 0)
+        records = batch(b"", producer_id=producer.producer_id, producer_epoch=0, base_sequence=0)
+        await client.produce(topic, records, partitions=100)
+
+
+@step()
 async def amqp_messages(broker: Broker) -> None:
     """Messages of 100 KB in exclusive queues."""
     client = await Amqp.open(broker)
@@ -371,16 +381,6 @@ async def waiting_fetches(broker: Broker) -> None:
     request = fetch(await broker.topic("a.wait", 500), MIB, partitions=500, wait_ms=300_000)
     for _ in range(1_000):
         (await Kafka.open(broker)).send(request)
-
-
-@step(is_optional=True)
-async def producer_ids(broker: Broker) -> None:
-    """2,000 idempotent producers that write once to 100 partitions."""
-    client, topic = await Kafka.open(broker), await broker.topic("a.producers", 100, {"flush.mode": "async"})
-    for _ in range(2_000):
-        producer = await client.ask(InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=0), 0)
-        records = batch(b"", producer_id=producer.producer_id, producer_epoch=0, base_sequence=0)
-        await client.produce(topic, records, partitions=100)
 
 
 @step(is_optional=True)
