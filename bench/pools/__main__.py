@@ -21,7 +21,7 @@ from bench.pools.broker import Broker
 from bench.pools.probes import probe_all
 from bench.pools.steps import STEPS, repeat
 from bench.pools.wire import Refused
-from logcluster.config.pools import SHARE_DIVISORS, PoolsSection
+from logcluster.config.pools import PoolsSection
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB, MIB
 from logcluster.node.memory import DISK_POOLS
@@ -84,14 +84,16 @@ class Trial:
             outcome = tasks.create_task(self._outcome(name))
             tasks.create_task(self._probe_during(name, outcome))
             while not outcome.done():
-                await asyncio.wait([outcome], timeout=0.3 if step.slack else 3)
+                # With thousands of partitions, frequent scrapes would themselves delay the second user.
+                is_urgent = step.slack and highest[name] <= before.share(name) - step.slack
+                await asyncio.wait([outcome], timeout=0.5 if is_urgent else 5)
                 highest |= (await self.broker.metrics()).used
         after = await self.broker.metrics()
         print(f"  first user, after {time.monotonic() - started:.0f} s: {outcome.result()}")
         if step.is_optional:
             return
         refusals = (after.refusals - before.refusals)[step.limit or f"pools.{name}_bytes_max"]
-        share = after.sizes[name] // SHARE_DIVISORS.get(name, 2)
+        share = after.share(name)
         is_reached = refusals or highest[name] + step.slack > share
         held = f", {highest[name] / MIB:.1f} of {share // MIB} MiB in the highest sample" if share else ""
         print(f"  limit {'reached' if is_reached else 'NOT REACHED'}: {refusals} refusals{held}")

@@ -13,6 +13,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import logcluster
 from logcluster import Acl, AclOperation, ResourceType
+from logcluster.config.pools import SHARE_DIVISORS
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.layout import dev_ports, plan_nodes
 from logcluster.model.limits import KIB, MIB
@@ -32,6 +33,9 @@ class Metrics(NamedTuple):
     used: Counter[str]
     sizes: Counter[str]
     refusals: Counter[str]
+
+    def share(self, pool: str) -> int:
+        return self.sizes[pool] // SHARE_DIVISORS.get(pool, 2)
 
 
 class Broker:

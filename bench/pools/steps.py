@@ -162,13 +162,6 @@ async def queue_records(broker: Broker) -> None:
 
 
 @step()
-async def queue_workers(broker: Broker) -> None:
-    """Groups that poll 50 partitions each."""
-    topic = await broker.topic("a.workers", 50)
-    await repeat(lambda client, n: client.leases(topic, group=f"a.w{n}").receive(wait_ms=300), [broker.client] * 4, 100)
-
-
-@step()
 async def message_ids(broker: Broker) -> None:
     """900,000 message IDs in the logs, which is faster than sending each, and then new ones."""
     kafka, topic = await Kafka.open(broker), await broker.topic("a.ids", 9, {"message.deduplication.ms": "3600000"})
@@ -267,7 +260,7 @@ async def unconfirmed_messages(broker: Broker) -> None:
     await repeat(lambda client, n: client.publish(f"a/u/{n}", body, count=4), await Mqtt.many(broker, 100), 500)
 
 
-@step(slack=MIB)
+@step()
 async def amqp_commands(broker: Broker) -> None:
     """Eight connections that pipeline 3 MB of declarations."""
     clients = await Amqp.many(broker, 8)
@@ -352,6 +345,13 @@ async def amqp_channels(broker: Broker) -> None:
         client = await Amqp.open(broker)
         for channel in range(2, 201):
             await client.call(Channel.Open, channel)
+
+
+@step()
+async def queue_workers(broker: Broker) -> None:
+    """Groups that poll 100 partitions each. Idle ones are unloaded after a minute, so this comes last."""
+    topic = await broker.topic("a.txn", 100)  # it is empty, and a new one would exceed the share of replicas
+    await repeat(lambda client, n: client.leases(topic, group=f"a.w{n}").receive(wait_ms=300), [broker.client] * 4, 100)
 
 
 # Optional steps look for memory that no pool counts.
