@@ -25,6 +25,8 @@ SHORT_QUEUE_BYTES: Final = 16 * KIB
 HEADROOM_DIVISOR: Final = 32
 """This part of each share is left for short queues, so that stalled queues do not stop working ones."""
 HEADROOM_BYTES_MAX: Final = 16 * MIB
+STALLED_MS: Final = 1_000
+"""A queue whose messages have not been settled for so long leaves all of the headroom."""
 DELIVERIES_PER_STEP: Final = 1_024
 LENGTH_LIMIT: Final = "queue_length"
 SIZE_LIMIT: Final = "exclusive_queue_size"
@@ -77,6 +79,7 @@ class LightQueue(Generic[Key]):
         self._levels: dict[int, _Level] = {}
         self._held: dict[Key, dict[int, _Entry]] = {}
         self._next_offset = 0
+        self._waiting_since_ms: int | None = None
         self._ready_body_bytes = 0
         self._message_count = 0
         self._memory_bytes = 0
@@ -120,7 +123,7 @@ class LightQueue(Generic[Key]):
                 self.letters.extend((message, "maxlen") for message in messages)
             raise QueueFull("the queue has reached its length limit", limit=LENGTH_LIMIT)
         sizes = [memory_of(message) for message in messages]
-        self._reserve(messages, sizes)
+        self._reserve(messages, sizes, now_ms)
         for message, memory_bytes in zip(messages, sizes, strict=True):
             self._memory.add(self.user, message, memory_bytes)
             entry = self._new_entry(message, memory_bytes, max(now_ms, stamp_ms))
@@ -215,7 +218,7 @@ class LightQueue(Generic[Key]):
         self.outgoing.clear()
         self.consumers = QueueConsumers()
 
-    def _reserve(self, messages: Sequence[Message], sizes: Sequence[int]) -> None:
+    def _reserve(self, messages: Sequence[Message], sizes: Sequence[int], now_ms: int) -> None:
         memory, count, size_bytes = self._memory, len(sizes), sum(sizes)
         if self._message_count + count > QUEUE_MESSAGES_MAX or self._memory_bytes + size_bytes > QUEUE_BYTES_MAX:
             raise QueueFull(
@@ -227,9 +230,10 @@ class LightQueue(Generic[Key]):
         headroom_bytes = 0
         if self._memory_bytes >= SHORT_QUEUE_BYTES:  # it leaves as much as it holds, for the bursts of shorter queues
             share_bytes = pool.share_bytes
-            headroom_bytes = max(
-                share_bytes // HEADROOM_DIVISOR, min(self._memory_bytes, HEADROOM_BYTES_MAX, share_bytes // 4)
-            )
+            if self._waiting_since_ms is None:
+                self._waiting_since_ms = now_ms
+            left_bytes = self._memory_bytes if now_ms - self._waiting_since_ms < STALLED_MS else share_bytes
+            headroom_bytes = max(share_bytes // HEADROOM_DIVISOR, min(left_bytes, HEADROOM_BYTES_MAX, share_bytes // 4))
         if not pool.fits(self.user, size_bytes + headroom_bytes):
             cost = sum(memory.cost(self.user, message, size) for message, size in zip(messages, sizes, strict=True))
             if not pool.fits(self.user, cost + headroom_bytes):
@@ -326,6 +330,7 @@ class LightQueue(Generic[Key]):
 
     def _end(self, entry: _Entry, reason: DeadLetterReason | None) -> None:
         self._message_count -= 1
+        self._waiting_since_ms = None
         self._memory_bytes -= entry.memory_bytes
         self._memory.remove(self.user, entry.message, entry.memory_bytes)
         if reason is not None and self._options.dead_letter_exchange is not None:
