@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from logcluster.api.amqp import methods
@@ -42,6 +42,7 @@ class _Subscription:
         held: deliveries that wait for the socket or for a turn. Giving them back would change their order.
         refused_bytes: the size of a delivery that was given back for lack of memory, until there is room for it.
         is_idle: it has received nothing since the last `check`.
+        returns_pending: positive until the queue has taken back all that was returned for lack of memory.
     """
 
     consumer: Consumer
@@ -53,6 +54,7 @@ class _Subscription:
         self.prefix = methods.deliver_prefix(tag)
         self.held: deque[Delivered] = deque()
         self.is_cancelled = self.is_idle = False
+        self.returns_pending = 0
         self.refused_bytes = 0
         self._owner = owner
 
@@ -210,20 +212,32 @@ class Consumers:
         one.held.extend(deliveries)
         context.held_bytes += size_bytes
         self._deliveries.held_bytes += size_bytes
-        self._write(one)
-        if one.held and self._holds_too_much(one):
-            one.refused_bytes = _size_bytes([one.held[0]])
-            self._give_back(one)
+        if not one.returns_pending:
+            self._write(one)
+        if one.held and (one.returns_pending or self._holds_too_much(one)):
+            self._return_in_order(one)
         self.refill_soon()
 
     def check(self) -> None:
         """Give back what waits for a full socket if the user's other consumers need the memory."""
         for one in list(self._by_tag.values()):
-            # Deliveries that are still on their way would overtake the returned ones.
             was_idle, one.is_idle = one.is_idle, True
             if one.held and was_idle and self._deliveries.is_crowded:
-                self._give_back(one)
-                self._deliveries.recount()
+                self._return_in_order(one)
+
+    def _return_in_order(self, one: _Subscription) -> None:
+        """Deliveries that are still on their way go back too, or they would overtake these."""
+        one.refused_bytes = one.refused_bytes or _size_bytes([one.held[0]])
+        one.returns_pending += 1
+        self._give_back(one)
+        self._deliveries.recount()
+        self._context.spawn(self._finish_return(one))
+
+    async def _finish_return(self, one: _Subscription) -> None:
+        with suppress(LogClusterError):  # the relay keeps trying
+            await one.consumer.flush()
+        one.returns_pending -= 1
+        self.refill_soon()
 
     def _holds_too_much(self, one: _Subscription) -> bool:
         self._deliveries.recount()
@@ -318,7 +332,7 @@ class Consumers:
         turn = self._turn()
         for one in subscriptions:
             window = one.window
-            if one.refused_bytes and context.may_deliver(one.refused_bytes):
+            if one.refused_bytes and not one.returns_pending and context.may_deliver(one.refused_bytes):
                 one.refused_bytes = 0
             is_paused = context.link.is_full or self._quota_timer is not None or one.is_cancelled or one.held
             is_waiting = turn is not None and turn is not one and not window.is_no_ack
