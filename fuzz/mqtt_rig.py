@@ -24,6 +24,7 @@ from logcluster.core.mqtt.codec.decoding import decode
 from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.codec.fields import locate
 from logcluster.core.mqtt.messages import Publication
+from logcluster.core.mqtt.outgoing import Source, Window
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import SessionRequest, Subscription
 from logcluster.core.mqtt.topics import check_name, split_share
@@ -58,6 +59,7 @@ class FakeSession:
         self.is_present, self.is_cut_off = not request.clean_start, False
         self.expiry_s = min(request.expiry_s, owner.expiry_s_max)
         self.calls: list[tuple[Any, ...]] = []
+        self.window = Window(Source(lambda: None), 1)
         self.limits: list[str] = []
         self.alias_bytes, self.delivers_early, self.is_paused = 0, False, False
         self.published: list[Publication] = []

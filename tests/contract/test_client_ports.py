@@ -14,12 +14,16 @@ from echo_carriers import Carrier, EchoRequest, echo_pb2_grpc
 from grpc import StatusCode
 from grpc.aio import AioRpcError
 from support.sim.port_broker import KAFKA_IDLE_S, SLOTS, clause
-from support.sim.port_clients import DENIED, RETRY, SERVED
+from support.sim.port_clients import DENIED, PASSWORD, RETRY, SERVED
 
 from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.signatures import AccessKeySignatures
 from logcluster.core.metadata.records import RemoveUserRecord
+from logcluster.core.mqtt.codec import packets
+from logcluster.core.mqtt.codec.encoding import encode
+from logcluster.core.mqtt.codec.properties import Property
+from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.errors import BrokerNotAvailable, Overloaded
 from logcluster.model.ids import Endpoint
 from logcluster.model.limits import MIB
@@ -268,6 +272,35 @@ async def test_output_stays_in_memory_while_the_spool_fails(broker, monkeypatch,
         await broker.until(lambda: broker.context.filesystem.exists(path), 15)
     busy.transport.resume_reading()
     await broker.until(lambda: b"payload" in busy.received)
+
+
+@pytest.mark.parametrize("ending", ["acknowledged", "reset", "unreadable"])
+@clause(("mqtt",))
+async def test_messages_beyond_the_receive_maximum_wait_in_the_spool(broker, monkeypatch, ending):
+    def send(client, packet):
+        client.send(encode(packet, packets.V5))
+
+    pools, bob, worker = broker.context.pools, await broker.session("bob"), await broker.connect()
+    login = {"user_name": "ann", "password": PASSWORD.encode(), "properties": {Property.RECEIVE_MAXIMUM: 1}}
+    send(worker, packets.Connect("worker", **login))
+    send(worker, packets.Subscribe(1, [Subscription(name, 1) for name in (b"$share/g/a", b"$share/g/b", b"c")]))
+    assert [(await worker.packet())[0] for _ in range(2)] == [0x20, 0x90]
+    for name in (b"a", b"b", b"c"):
+        send(bob, packets.Publish(name, name * 50_000, 1, name[0]))
+        await asyncio.sleep(0.1)
+    pools["mqtt_deliveries"].bytes_max = 100_000
+    await broker.until(lambda: pools["delivery_spool"].used_bytes and not pools["mqtt_deliveries"].used_bytes)
+    if ending == "unreadable":
+        monkeypatch.setattr(Spool, "_read", raising(OSError))
+    elif ending == "reset":
+        worker.transport.abort()
+    for name in (b"a", b"b", b"c")[: {"acknowledged": 3, "reset": 0, "unreadable": 1}[ending]]:
+        packet = await worker.packet()
+        assert packet.endswith(name * 50_000)
+        worker.send(b"\x40\2" + packet[4:6])
+    await broker.until(lambda: not pools["delivery_spool"].used_bytes)
+    await asyncio.sleep(5)
+    assert worker.is_closed == (ending != "acknowledged")
 
 
 @clause(("amqp", "mqtt"))

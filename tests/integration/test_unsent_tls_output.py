@@ -31,7 +31,7 @@ async def write_to_a_silent_client():
     async with await asyncio.get_running_loop().create_server(lambda: protocol, "127.0.0.1", 0, ssl=serving) as server:
         reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname(), ssl=trusting)
         await protocol.connected.wait()
-        protocol.socket.transmit([bytes(4 * MIB)])
+        protocol.socket.transmit([bytes(4 * MIB)], 4 * MIB)
         is_paused = protocol.is_paused
         await reader.readexactly(MIB)  # the TLS layer has now passed on all the rest
         size_bytes = protocol.socket.memory_bytes()

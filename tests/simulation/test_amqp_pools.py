@@ -1,11 +1,14 @@
 """One AMQP user at each of its limits, beside a second user who must not notice."""
 
+from unittest.mock import patch
+
 import pytest
 from pamqp.body import ContentBody
 from pamqp.commands import Basic, Channel, Confirm, Connection, Exchange, Queue, Tx
 from pamqp.header import ContentHeader, ProtocolHeader
 from support.sim.teams import ANN, BOB, PASSWORD, ROOT, SETTINGS, Teams
 
+from logcluster.api.amqp.consumers import Consumers
 from logcluster.broker.catalog import client as catalog_client, writer
 from logcluster.broker.queues import bodies, log_reader
 from logcluster.broker.relay.carriers import LaneCarrier
@@ -391,3 +394,50 @@ async def test_a_stalled_consumer_returns_its_unsent_messages_before_the_share_i
     ann.transport.resume_reading()
     await scene.world.sleep_ms(1_000)
     assert "".join(one.properties.message_id for one in ann.arrived(ContentHeader)) == "012345678"
+
+
+@with_pools(amqp_messages=4_000_000)
+async def test_many_stalled_exclusive_queues_leave_room_for_a_burst(scene):
+    ann = await scene.connect("ann")
+    names = await ann.fan_out(20, exclusive=True)
+    for _ in range(5):
+        for name in names:
+            await ann.is_stored(name, 17_000)
+        await scene.world.sleep_ms(1_000)
+    await ann.declare("replies", exclusive=True)
+    assert await ann.is_stored("replies", 200_000)
+
+
+@with_pools()
+async def test_a_fan_out_that_fills_no_socket_is_counted_at_once(scene):
+    ann = await scene.connect("ann")
+    clients, pool = [await scene.connect("ann") for _ in range(8)], scene.pool("delivery_buffers")
+    pool.bytes_max = 2_000_000
+    for client in clients:
+        await client.declare("", exclusive=True)
+        await client.call(Queue.BindOk, Queue.Bind(exchange="amq.fanout"))
+        await client.call(Basic.ConsumeOk, Basic.Consume(no_ack=True))
+        client.transport.pause_reading()
+    assert await ann.is_stored("", 800_000, "amq.fanout")
+    await scene.world.sleep_ms(200)
+    assert sum(client.transport.other.get_write_buffer_size() for client in clients) < pool.bytes_max
+
+
+@with_pools()
+async def test_deliveries_on_their_way_do_not_overtake_returned_ones(scene):
+    ann, receive = await scene.connect("ann"), Consumers.receive
+    await ann.declare("jobs")
+    for number in range(3):
+        assert await ann.is_stored("jobs", message_id=str(number))
+
+    def lack_memory_for_the_first(consumers, one, deliveries):
+        assert len(deliveries) > 1
+        scene.patch(Consumers, "receive", receive)
+        with patch.object(Consumers, "_write"), patch.object(Consumers, "_holds_too_much"):
+            receive(consumers, one, deliveries[:1])
+        receive(consumers, one, deliveries[1:])
+
+    scene.patch(Consumers, "receive", lack_memory_for_the_first)
+    ann.send(Basic.Consume(queue="jobs", no_ack=True))
+    await scene.world.sleep_ms(1_000)
+    assert [one.properties.message_id for one in ann.arrived(ContentHeader)] == ["0", "1", "2"]

@@ -12,6 +12,8 @@ from logcluster.model.limits import KIB, MIB
 
 FLUSH_BYTES: Final = 256 * KIB
 """So much output is written without waiting for the end of the turn, so that a full socket is noticed."""
+UNBATCHED_BYTES: Final = 32 * KIB
+"""Such a message is written at once, or a fan-out would hold a copy for each connection."""
 CLOGGED_BYTES: Final = 1 * MIB
 CHECK_INTERVAL_S_MAX: Final = 10
 
@@ -48,7 +50,7 @@ class Link(ClientSocket):
             return
         self._out.append(data)
         self._out_bytes += len(data)
-        if self._out_bytes >= (NARROW_BYTES if self.is_narrow else FLUSH_BYTES):
+        if self._out_bytes >= (NARROW_BYTES if self.is_narrow else FLUSH_BYTES) or len(data) >= UNBATCHED_BYTES:
             self._write()
         elif not self._is_flush_due:
             self._flush_soon()
@@ -81,9 +83,9 @@ class Link(ClientSocket):
             self._flush_soon()
 
     def _write(self) -> None:
-        out, self._out, self._out_bytes = self._out, [], 0
+        out, size_bytes, self._out, self._out_bytes = self._out, self._out_bytes, [], 0
         if out:
-            self.transmit(out)
+            self.transmit(out, size_bytes)
 
     def set_writable(self) -> None:
         super().set_writable()

@@ -182,7 +182,8 @@ class CloudConnection(ClientConnection):
     def _write(self, response: Response, request: Request) -> None:
         if not self.socket.transport.is_closing():
             head = self.listener.head_of(response, is_last=self._is_last)
-            self.socket.transmit([head if request.method == "HEAD" else head + response.body])
+            data = head if request.method == "HEAD" else head + response.body
+            self.socket.transmit((data,), len(data))
 
     def _pause(self, wait_ms: int) -> None:
         self._stage, self.deadline_ms = "paused", None

@@ -67,10 +67,7 @@ class SpooledBacklog:
 
     def _recount(self) -> None:
         size_bytes = len(self._tail) if len(self._tail) >= SPOOLED_BYTES_MIN else 0
-        pending, user = self._spool.pending, self._user
-        pending[user] += size_bytes - self._pending_bytes
-        if not pending[user]:
-            del pending[user]
+        self._spool.add_pending(self._user, size_bytes - self._pending_bytes)
         self._pending_bytes = size_bytes
         self._on_progress()
 
@@ -88,7 +85,8 @@ class SpooledBacklog:
         self._recount()
         if not socket.transport.is_closing():
             self._on_drained()
-        await self._remove_file()
+        if self._path is not None:
+            await self._spool.remove(self._user, self._path, self._file_bytes)
 
     async def _step(self) -> None:
         if not self._socket.is_paused and not self._extents:
@@ -116,8 +114,3 @@ class SpooledBacklog:
         self._position += self._socket.fill(memoryview(data)[self._position - extent.position :])
         if self._position == extent.position + extent.size_bytes:
             self._extents.popleft()
-
-    async def _remove_file(self) -> None:
-        if self._path is not None:
-            async with self._spool.turns:
-                await self._spool.remove(self._user, self._path, self._file_bytes)

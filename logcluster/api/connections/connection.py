@@ -122,6 +122,7 @@ class ClientConnection(LaneProtocol, ABC):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         listener, services, rules = self.listener, self.listener.services, self.listener.rules
         self.socket = self.make_socket(cast(asyncio.Transport, transport))
+        self.socket.on_large_write = self._on_large_write
         self.peer, self.certificate = peer_of(transport, rules.name, is_external=self._is_external)
         caller = services.certificates.caller(self.certificate, listener=rules.name, address=self.peer.address)
         self.caller = caller._replace(is_external=self._is_external)
@@ -174,7 +175,7 @@ class ClientConnection(LaneProtocol, ABC):
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_lost = True
         self.socket.set_writable()
-        self.socket.open_backlog = None
+        self.socket.open_backlog = self.socket.on_large_write = None
         if self.socket.backlog is not None:
             self.socket.backlog.wake()
         self.on_lost()
@@ -259,6 +260,13 @@ class ClientConnection(LaneProtocol, ABC):
         if size_bytes:
             self._delivery_samples = 2  # the next sample may precede the write
         return True
+
+    def _on_large_write(self) -> None:
+        # A buffer that never fills drains unnoticed. Counting that is harmless only if it makes nobody wait.
+        if (user := self.user) is not None and (self._delivery_samples or self.socket.is_full):
+            self.account()
+            if self._delivery_samples and not self.listener.has_room(user):
+                self._set_narrow(user, True)
 
     def _set_narrow(self, user: str, is_narrow: bool) -> None:
         listener, socket = self.listener, self.socket

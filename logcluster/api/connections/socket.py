@@ -36,13 +36,14 @@ class ClientSocket:
         is_clogged: responses have piled up behind a full buffer, so input must wait too. Until then it is served,
             because a blocking client may not read before it has finished writing.
         is_narrow: memory is short, so the socket is full or clogged within `NARROW_BYTES`.
+        on_large_write: called before and after it, because a burst over many sockets need not fill any of them.
         open_backlog: while it is set, output that the transport cannot send goes to a backlog.
         is_shut: the output has ended.
     """
 
     __slots__ = (
         "_below_tls", "_lingers", "_piled_bytes", "backlog", "is_clogged", "is_full", "is_narrow", "is_paused",
-        "is_reading", "is_shut", "open_backlog", "transport",
+        "is_reading", "is_shut", "on_large_write", "open_backlog", "transport",
     )  # fmt: skip
 
     def __init__(self, transport: asyncio.Transport, write_buffer_bytes: int) -> None:
@@ -53,6 +54,7 @@ class ClientSocket:
         self.is_paused = self.is_full = self.is_clogged = self.is_narrow = self.is_shut = self._lingers = False
         self.backlog: Backlog | None = None
         self.open_backlog: Callable[[], Backlog] | None = None
+        self.on_large_write: Callable[[], None] | None = None
         self._below_tls = transport_below_tls(transport)
         self._piled_bytes = 0
 
@@ -69,10 +71,12 @@ class ClientSocket:
     def unsent_bytes(self) -> int:
         return self.memory_bytes() + (0 if self.backlog is None else self.backlog.spooled_bytes)
 
-    def transmit(self, parts: Iterable[bytes]) -> None:
+    def transmit(self, parts: Iterable[bytes], size_bytes: int) -> None:
         """Write bytes after all earlier ones."""
         if self.transport.is_closing():
             return
+        if notify := size_bytes >= NARROW_BYTES and self.on_large_write:
+            notify()
         if self.backlog is not None:
             self.backlog.append(memoryview(b"".join(parts)))
         elif (open_backlog := self.open_backlog) is None:
@@ -80,6 +84,8 @@ class ClientSocket:
         elif (end := self.fill(data := memoryview(b"".join(parts)))) < len(data):
             self.backlog = open_backlog()
             self.backlog.append(data[end:])
+        if notify:
+            notify()
 
     def fill(self, data: memoryview) -> int:
         """Write until the transport is full, and return how many bytes it took."""

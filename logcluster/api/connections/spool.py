@@ -26,6 +26,7 @@ PENDING_BYTES_MAX: Final = 8 * MIB
 """Of one user's output that waits to be written to files. Small deliveries continue up to twice as much."""
 SMALL_DELIVERY_BYTES: Final = 16 * KIB
 OPERATIONS_MAX: Final = 2
+POLL_MS: Final = 50
 RETRY_MS: Final = 10_000
 
 
@@ -39,8 +40,7 @@ class Spool:
     """The files of one listener. They are never synced, and are open only during an operation.
 
     Attributes:
-        pending: the bytes of each user that wait to be written.
-        turns: held during each operation, which bounds their memory and leaves disk threads for the logs.
+        turns: callers hold it around `write` and `read`, to bound memory and leave disk threads for the logs.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Spool:
         pools: Pools,
         clock: Clock,
     ) -> None:
-        self.pending: Counter[str] = Counter()
+        self._pending: Counter[str] = Counter()
         self.turns = asyncio.Semaphore(OPERATIONS_MAX)
         self.pool = pools["delivery_spool"]
         self._directory, self._filesystem, self._disk = directory, filesystem, disk
@@ -73,7 +73,19 @@ class Spool:
 
     def keeps_up(self, user: str, size_bytes: int = PENDING_BYTES_MAX) -> bool:
         """Whether another delivery may be written. If not, that passes without any client's help."""
-        return self.pending[user] < PENDING_BYTES_MAX * (2 if size_bytes <= SMALL_DELIVERY_BYTES else 1)
+        return self._pending[user] < PENDING_BYTES_MAX * (2 if size_bytes <= SMALL_DELIVERY_BYTES else 1)
+
+    def add_pending(self, user: str, size_bytes: int) -> None:
+        """Count bytes that are on their way to or from a file."""
+        self._pending[user] += size_bytes
+        if not self._pending[user]:
+            del self._pending[user]
+
+    async def reserve(self, user: str, size_bytes: int) -> None:
+        """Like `add_pending`, once the spool keeps up."""
+        while self.has_room(user) and not self.keeps_up(user):
+            await self._clock.sleep_ms(POLL_MS)
+        self.add_pending(user, size_bytes)
 
     def new_path(self) -> str:
         return join(self._directory, str(next(self._numbers)))
@@ -102,7 +114,8 @@ class Spool:
     async def remove(self, user: str, path: str, size_bytes: int) -> None:
         self.pool.add(user, -size_bytes)
         with suppress(OSError):
-            await self._disk.run(partial(self._filesystem.remove, path))
+            async with self.turns:
+                await self._disk.run(partial(self._filesystem.remove, path))
 
     def _write(self, path: str, position: int, data: bytearray) -> int:
         if not position:

@@ -288,6 +288,7 @@ class MqttConnection(ClientConnection):
                 self.end(None)
         if self._conversation is None:
             return
+        self._conversation.check()
         link = self.socket
         # A client that the broker does not read cannot be heard. That is its own fault only if it does not read either.
         if self._has_received or self._has_ended_input or not (link.is_reading or link.is_clogged):

@@ -13,6 +13,7 @@ from typing import Final, Protocol
 from logcluster.api.mqtt.intake import Intake
 from logcluster.api.mqtt.link import Link
 from logcluster.api.mqtt.listener import MqttListener
+from logcluster.api.mqtt.parking import Parking
 from logcluster.api.mqtt.scheduler import SHARE_COST_MAX, Served
 from logcluster.api.mqtt.terms import TOPIC_ALIASES_MAX, Terms
 from logcluster.broker.mqtt.ports import ClientSession, Outcome
@@ -55,6 +56,8 @@ class Host(Served, Protocol):
 
     def wake(self) -> None: ...
 
+    def on_outgoing(self) -> None: ...
+
     def may_deliver(self, size_bytes: int, *, may_queue: bool = False) -> bool: ...
 
     def end(self, error: MqttError | None) -> None:
@@ -85,8 +88,8 @@ class Conversation:
 
     __slots__ = (
         "_aliases", "_caller", "_context", "_expiry_s", "_held_bytes", "_host", "_is_acking", "_is_exactly_once",
-        "_is_subscribing", "_link", "_publishes_will", "_session", "_terms", "_timer", "_unacknowledged",
-        "has_outgoing", "held", "is_listening", "is_paused", "runs",
+        "_is_subscribing", "_link", "_parking", "_publishes_will", "_session", "_terms", "_timer", "_unacknowledged",
+        "_waiting", "has_outgoing", "held", "is_listening", "is_paused", "runs",
     )  # fmt: skip
 
     def __init__(
@@ -105,6 +108,8 @@ class Conversation:
         self._held_bytes = self._unacknowledged = 0
         self._aliases: dict[int, bytes] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._parking: Parking | None = None
+        self._waiting: object = None
         self._expiry_s: int | None = None
 
     # Input
@@ -346,6 +351,17 @@ class Conversation:
 
     # Output
 
+    def check(self) -> None:
+        """Park the waiting messages if none has been sent since the last call."""
+        window, spool, host = self._session.window, self._context.services.spool, self._host
+        before, self._waiting = self._waiting, (head := window.head) and head[:2]
+        if head and before == self._waiting and spool is not None and self.is_listening and window.parkable():
+            self._parking = self._parking or Parking(
+                window, spool, self._caller.principal,
+                scope=self._context.scope, on_restored=host.on_outgoing, on_failed=host.end,
+            )  # fmt: skip
+            self._parking.wake(parks=True)
+
     def regulate(self) -> None:
         """Pause the session while the client is far behind, and resume it once the socket has room."""
         link = self._link
@@ -371,6 +387,8 @@ class Conversation:
                 return cost
             self.has_outgoing = False
             if not (taken := session.take(TAKE_BYTES)):
+                if self._parking is not None and session.window.wanted_file:
+                    self._parking.wake()
                 return cost
             cost += PACKET_COST * len(taken)
             for packet_id, dup, entry in taken:
@@ -402,6 +420,8 @@ class Conversation:
     def stop(self) -> None:
         """Apply no more packets. Outcomes are still acknowledged."""
         self.is_listening, self.held = False, None
+        if self._parking is not None:
+            self._parking.close()
         if self._timer is not None:
             self._timer.cancel()
 

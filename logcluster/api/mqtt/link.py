@@ -39,7 +39,7 @@ class Link(ClientSocket):
             return
         if self.is_full:
             self.pile(len(data) - self.delivery_bytes, CLOGGED_BYTES)
-        self.transmit((data,))
+        self.transmit((data,), len(data))
 
     def shut(self, *, lingers: bool) -> None:
         if not self.is_shut:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Protocol, TypeAlias
 
 from logcluster.core.mqtt.messages import Publication
+from logcluster.core.mqtt.outgoing import Window
 from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.requests import SessionRequest, Subscription
 from logcluster.model.caller import Caller
@@ -86,6 +87,10 @@ class ClientSession(Protocol):
 
     async def unsubscribe(self, topic_filters: Sequence[bytes]) -> list[int]:
         """Return the reason code for each filter. Raises as `subscribe`."""
+
+    @property
+    def window(self) -> Window:
+        """The messages that wait for `take`, so that they can be parked."""
 
     def set_paused(self, is_paused: bool) -> None:
         """Keep further messages in their inboxes, or send them again. Those on their way still arrive."""

@@ -25,6 +25,7 @@ from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.core.mqtt.budgets import SUBSCRIPTION_BYTES, check_room, message_bytes
 from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Publication, entry_topic, record_headers
+from logcluster.core.mqtt.outgoing import Window
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import SessionRequest, Subscription, belongs_to
@@ -332,6 +333,10 @@ class MqttSession:
         return codes
 
     # Receiving
+
+    @property
+    def window(self) -> Window:
+        return self._attachment.window
 
     def set_paused(self, is_paused: bool) -> None:
         self._attachment.set_paused(is_paused)

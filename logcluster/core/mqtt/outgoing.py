@@ -7,14 +7,14 @@ of their numbers, so the window recognizes the repetitions, and the client sees 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS
 from logcluster.core.mqtt.messages import entry_qos, is_expired, make_entry
-from logcluster.core.mqtt.readers import REPORT_BYTES, Delivery
+from logcluster.core.mqtt.readers import FLIGHT_BYTES, REPORT_BYTES, WINDOW_BYTES, Delivery
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.probes import probe
 
@@ -63,6 +63,17 @@ class Source:
         self.finished.append(sequence)
 
 
+Queued: TypeAlias = tuple[Source, int, bool, bytes]
+"""A delivery that waits in a window, after its source."""
+
+
+class _Parked(bytes):
+    """The first byte of an entry that is in a file."""
+
+    file: str
+    place: slice
+
+
 class _Flight:
     __slots__ = ("is_repeat", "sequence", "shared", "stage")
 
@@ -77,19 +88,21 @@ class Window:
         source: the session's inbox.
         received_end: this connection has received the session's entries below this number.
         is_paused: the client does not read, so the shards should keep its messages.
+        wanted_file: `take` waits for this file to be passed to `restore`.
     """
 
     __slots__ = (
         "_flights", "_last_shared_id", "_queue", "_receive_max", "_releasing", "_unfinished", "_unreported",
-        "is_paused", "received_end", "source",
+        "is_paused", "received_end", "source", "wanted_file",
     )  # fmt: skip
 
     def __init__(self, source: Source, receive_max: int) -> None:
         self.source = source
         self.received_end = 0
+        self.wanted_file = ""
         self.is_paused = False
         self._receive_max = min(receive_max, PACKET_ID_MAX - PACKET_IDS)
-        self._queue: deque[tuple[Source, int, bool, bytes]] | None = None
+        self._queue: deque[Queued] | None = None
         self._flights: dict[int, _Flight] = {}
         self._unfinished: dict[int, None] = {}
         self._releasing: dict[int, bool] = {}
@@ -103,6 +116,47 @@ class Window:
 
     def next_size_bytes(self) -> int:
         return len(self._queue[0][3]) if self._queue else 0
+
+    @property
+    def head(self) -> Queued | None:
+        return self._queue[0] if self._queue else None
+
+    def parkable(self) -> list[Queued]:
+        """Return the next waiting entries that are worth a file."""
+        items, size_bytes = [], 0
+        for item in self._queue or ():
+            if item[1] != DIRECT and len(item[3]) > FLIGHT_BYTES and size_bytes < WINDOW_BYTES:
+                items.append(item)
+                size_bytes += len(item[3])
+        return items if size_bytes >= REPORT_BYTES else []
+
+    def park(self, items: list[Queued], file: str) -> None:
+        """Free those of the entries that still wait. The file has them all, one after another."""
+        stubs, start = {}, 0
+        for item in items:
+            stub = stubs[id(item)] = _Parked(item[3][:1])
+            stub.file, stub.place = file, slice(start, start := start + len(item[3]))
+        self._replace(stubs)
+
+    def restore(self, file: str, data: bytes) -> None:
+        self.wanted_file = ""
+        self._replace({id(item): data[stub.place] for item, stub in self._stubs() if stub.file == file})
+
+    def parked_files(self) -> set[str]:
+        return {stub.file for _, stub in self._stubs()}
+
+    def _stubs(self) -> list[tuple[Queued, _Parked]]:
+        return [(item, item[3]) for item in self._queue or () if isinstance(item[3], _Parked)]
+
+    def _replace(self, entries: Mapping[int, bytes]) -> None:
+        """Replace the entries of the items with these `id`s, and report the change in memory to their shards."""
+        queue = self._queue or deque()
+        for _ in range(len(queue)):
+            source, sequence, is_repeat, old = item = queue.popleft()
+            if (entry := entries.get(id(item))) is not None:
+                source.sent_bytes += len(old) - len(entry)
+                source.on_report()
+            queue.append(item if entry is None else (source, sequence, is_repeat, entry))
 
     def reattach(self, source: Source) -> None:
         """Continue the session on a new link."""
@@ -158,9 +212,12 @@ class Window:
             source, sequence, is_repeat, entry = queue[0]
             shared = None if source.subscription is None else source
             qos, packet_id = entry_qos(entry), 0
+            if qos and len(flights) >= self._receive_max:
+                break
+            if type(entry) is _Parked:
+                self.wanted_file = entry.file
+                break
             if qos:
-                if len(flights) >= self._receive_max:
-                    break
                 packet_id = sequence % PACKET_IDS + 1 if shared is None else self._shared_id()
                 if packet_id in flights:
                     break
@@ -174,16 +231,13 @@ class Window:
                 self.discard(packet_id)
             if sequence == DIRECT:
                 source.direct_bytes += len(entry)
-                if source.direct_bytes >= REPORT_BYTES:
-                    source.on_report()
-                continue
-            source.sent_bytes += len(entry)
-            if not qos:
-                self._finish(shared, sequence)
-            elif source.sent_bytes >= REPORT_BYTES:
+            else:
+                source.sent_bytes += len(entry)
+                if not qos:
+                    self._finish(shared, sequence)
+            if source.direct_bytes >= REPORT_BYTES or source.sent_bytes >= REPORT_BYTES:
                 source.on_report()
-        if not queue:
-            self._queue = None
+        self._queue = queue or None
         return packets
 
     def _take_releases(self) -> list[Delivery]:

@@ -7,7 +7,6 @@ at their limits still leave room for the others. A cluster without users has no 
 from __future__ import annotations
 
 from collections.abc import Callable
-from sys import maxsize
 from typing import Final
 
 from logcluster.model.errors import LimitExceeded
@@ -87,11 +86,8 @@ class Pool:
     def overdraft_bytes(self, user: str) -> int:
         """Return the largest delivery for a consumer that holds nothing, while stalled ones hold the user's share.
 
-        It is a fraction of what remains of two shares, so stalled deliveries never stop smaller ones. Without
-        users there is nobody to protect, and such a consumer always gets its next message.
+        It is a fraction of what remains of two shares, so stalled deliveries never stop smaller ones.
         """
-        if not self._has_shares():
-            return maxsize
         remaining = min(2 * self.share_bytes - self.held_by(user), 2 * self.bytes_max - self.used_bytes)
         return remaining // OVERDRAFT_DIVISOR
 

@@ -120,6 +120,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         elif self.server.buffers is not None and not self.is_closed and not self._is_node():
             self._output = self._output or UnsentOutput(self.server.buffers, self.caller.principal)
             self._count_output()
+            self.loop.call_soon(self._count_output)  # the rest of a large write follows this call
             if self._output.is_far_over_share:
                 self.loop.call_soon(self._evict_for_output)
 
