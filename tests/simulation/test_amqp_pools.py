@@ -1,5 +1,6 @@
 """One AMQP user at each of its limits, beside a second user who must not notice."""
 
+import gc
 from unittest.mock import patch
 
 import pytest
@@ -14,7 +15,7 @@ from logcluster.broker.queues import bodies, log_reader
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.broker.relay.consuming.holders import DurableHolder
 from logcluster.model.cloud.messages import NewMessage
-from logcluster.model.errors import Disconnected, LimitExceeded, Overloaded
+from logcluster.model.errors import Disconnected, LimitExceeded, Overloaded, QueueFull
 from logcluster.model.rights import AclOperation
 from logcluster.model.routing import entries
 from logcluster.node.cloud_messages import CloudMessaging
@@ -441,3 +442,13 @@ async def test_deliveries_on_their_way_do_not_overtake_returned_ones(scene):
     ann.send(Basic.Consume(queue="jobs", no_ack=True))
     await scene.world.sleep_ms(1_000)
     assert [one.properties.message_id for one in ann.arrived(ContentHeader)] == ["0", "1", "2"]
+
+
+@with_pools(amqp_messages=400_000)
+async def test_refusals_leave_nothing_for_the_garbage_collector(scene):
+    ann = await scene.connect("ann")
+    await ann.fan_out(3, exclusive=True)
+    gc.collect(0)  # the collector is off in a simulation, so all new objects stay young
+    for _ in range(5):
+        assert not await ann.is_stored("", 150_000, "amq.fanout")
+    assert sum(type(one) is QueueFull for one in gc.get_objects(0)) <= 3

@@ -54,6 +54,8 @@ PRODUCER_ID_BACKOFF_MS: Final = 50
 def resolved(error: LogClusterError | None) -> Confirmation:
     """Return a confirmation that already has its result."""
     confirmation: Confirmation = asyncio.get_running_loop().create_future()
+    if error is not None:  # the frames of a traceback would form a cycle with the confirmation, and keep the message
+        error.__traceback__ = error.__context__ = None
     confirmation.set_result(error)
     return confirmation
 
