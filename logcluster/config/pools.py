@@ -44,7 +44,7 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """Memory for queue sessions, long polls for leases, and the queue partitions that they load."""
     message_ids_bytes_max: Dynamic[PoolBytes] = 64 * MIB
     """Memory for the message IDs within their de-duplication window, about 31 bytes for each."""
-    amqp_channels_bytes_max: Dynamic[PoolBytes] = 96 * MIB
+    amqp_channels_bytes_max: Dynamic[PoolBytes] = 120 * MIB
     """Memory for AMQP channels, consumers, and unacknowledged or unsent deliveries."""
     amqp_commands_bytes_max: Dynamic[PoolBytes] = 16 * MIB
     """Memory for AMQP commands that wait in their channels. Beyond it, their connections are not read."""

@@ -248,16 +248,16 @@ async def test_too_many_unacknowledged_deliveries_lower_the_users_prefetch_to_on
 @with_pools(amqp_channels=2_000_000)
 async def test_a_consumer_that_holds_little_keeps_its_prefetch_beside_one_that_holds_the_share(scene):
     hoarder, worker = [await scene.connect("ann", confirms=False) for _ in range(2)]
-    scene.pool("amqp_channels").add("ann", 900_000)
-    for name, client, prefetch in (("a", hoarder, 0), ("b", worker, 20)):
+    scene.pool("amqp_channels").add("ann", 715_000)
+    for name, client, prefetch in (("a", hoarder, 0), ("b", worker, 15)):
         await client.declare(name, exclusive=True)
         await client.call(Basic.QosOk, Basic.Qos(prefetch_count=prefetch))
         await client.call(Basic.ConsumeOk, Basic.Consume(queue=name))
         for _ in range(100):
             client.publish(name)
             await scene.world.sleep_ms(3)
-    scene.pool("amqp_channels").add("ann", -900_000)
-    assert len(hoarder.arrived(Basic.Deliver)) < 80 and len(worker.arrived(Basic.Deliver)) == 20
+    scene.pool("amqp_channels").add("ann", -715_000)
+    assert len(hoarder.arrived(Basic.Deliver)) < 80 and len(worker.arrived(Basic.Deliver)) == 15
 
 
 @with_pools(amqp_channels=100_000)
@@ -382,7 +382,7 @@ async def test_queues_with_a_topic_count_towards_the_users_replicas(scene):
     await scene.ask("create", "jobs", {}, {}, caller=ANN)
 
 
-@with_pools(amqp_channels=4_000_000)
+@with_pools(amqp_channels=4_400_000)
 async def test_a_stalled_consumer_returns_its_unsent_messages_before_the_share_is_taken(scene):
     ann, pool = await scene.connect("ann"), scene.pool("amqp_channels")
     await ann.declare("jobs", exclusive=True)
@@ -452,3 +452,15 @@ async def test_refusals_leave_nothing_for_the_garbage_collector(scene):
     for _ in range(5):
         assert not await ann.is_stored("", 150_000, "amq.fanout")
     assert sum(type(one) is QueueFull for one in gc.get_objects(0)) <= 3
+
+
+@with_pools(amqp_channels=400_000)
+async def test_unacknowledged_deliveries_leave_room_for_new_channels(scene):
+    ann = await scene.connect("ann", confirms=False)
+    await ann.declare("jobs", exclusive=True)
+    await ann.call(Basic.ConsumeOk, Basic.Consume(queue="jobs"))
+    while not scene.refusals("amqp_channels"):
+        ann.publish("jobs")
+        await scene.world.sleep_ms(1)
+    for _ in range(8):
+        await scene.connect("ann")

@@ -19,11 +19,11 @@ CHANNEL_BYTES: Final = 4_500
 SOURCE_BYTES: Final = 2_500
 UNSETTLED_BYTES: Final = 450
 """The body of a delivery is not kept, so this does not depend on its size."""
-HEADROOM_DIVISOR: Final = 32
+HEADROOM_DIVISOR: Final = 8
 """Consumers that hold much leave this part of the pool free in each share, for those that hold little."""
-LAST_HEADROOM_DIVISOR: Final = 256
-"""Those leave this part free, so that the user can still start consumers."""
-SMALL_CONSUMER_DIVISOR: Final = 200
+LAST_HEADROOM_DIVISOR: Final = 10
+"""Those leave this part free, so that the user can still start consumers: about 1,700 by default."""
+SMALL_CONSUMER_DIVISOR: Final = 250
 """A consumer holds little up to this part of the pool: about 1,100 messages by default."""
 
 
