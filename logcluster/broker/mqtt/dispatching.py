@@ -168,6 +168,8 @@ class Dispatching:
             sent_bytes[start.user] += start.sent_bytes - before_bytes
             if count % REQUESTS_PER_TURN == 0:
                 await self._end_step()
+            elif start.sent_bytes > before_bytes:  # each request begins a new step, so it may never find one full
+                await self._writer.room()
         for start in reversed(skipped):
             self._starts.add(start, is_first=True)
         for start in served:

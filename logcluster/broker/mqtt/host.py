@@ -44,12 +44,14 @@ class MqttHost(JournaledHost):
         self.retained = RetainedClient(access.environment, self.find_retained)
         self._runtimes = {MQTT_SESSIONS_TOPIC: sessions, MQTT_RETAINED_TOPIC: retained}
         self.dropped_before: Counter[str] = Counter()
+        self._writers: dict[TopicPartition, ShardWriter] = {}
         self._restores: dict[TopicPartition, ShardRestore] = {}
-        """Each led shard has one, with its writer, whether or not it is being restored."""
+        """Each led shard has one, whether or not it is being restored."""
         self._restored_with: dict[TopicPartition, bytes] = {}
         access.topics.watch(self._on_topics_changed)
 
     def _unload(self, name: TopicPartition) -> None:
+        self._writers.pop(name, None)
         self._restores.pop(name, None)
         self._restored_with.pop(name, None)
         if name.topic == MQTT_RETAINED_TOPIC:
@@ -68,7 +70,7 @@ class MqttHost(JournaledHost):
             await asyncio.wait([former])
         runtime, environment = self._runtimes[name.topic], self.access.environment
         shard: Shard = next(one for one in runtime.shards if one.index == name.partition)
-        writer = ShardWriter(shard, runtime.store, environment.clock)
+        writer = self._writers[name] = ShardWriter(shard, runtime.store, environment.clock, self._writers.values())
         restore = self._restores[name] = ShardRestore(writer, environment)
         await restore.run(mark, self._changed.notify)
         self._restored_with.pop(name, None)  # a cluster can be promoted again with the same topic
@@ -146,7 +148,7 @@ class MqttHost(JournaledHost):
         (change or writer.journal.after)(done)
 
         def has_ended() -> bool:
-            return name not in self._restores or self._restores[name].writer is not writer
+            return self._writers.get(name) is not writer
 
         await self._changed.until(lambda: is_committed.is_set() or has_ended())
         if not is_committed.is_set():

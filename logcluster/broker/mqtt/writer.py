@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -28,8 +28,10 @@ Pairs = Iterator[tuple[bytes, bytes]]
 UNCOMMITTED_BYTES_MAX: Final = 1 * MIB
 UNSTORED_BYTES_MAX: Final = 8 * MIB
 """Above either limit, `room` waits."""
+BROKER_BYTES_MAX: Final = 48 * MIB
+"""For both kinds in all shards. Only a shard with at least an even share waits, so a stuck one cannot stop the rest."""
 BACKUP_FACTOR: Final = 8
-"""Raises `UNSTORED_BYTES_MAX` while a backup holds the store, so that deliveries continue."""
+"""Raises the last two limits while a backup holds the store, so that deliveries continue."""
 ROOM_POLL_MS: Final = 20
 PAGE_BYTES: Final = 256 * KIB
 PAGE_KEYS: Final = 500
@@ -51,11 +53,11 @@ def export_sessions(shards: ShardStore, shard: TopicIdPartition, start: bytes) -
 
 
 class ShardWriter:
-    """Run `run` in a task that ends with the leadership."""
+    """Run `run` in a task that ends with the leadership. `writers` is a live view of all writers on the broker."""
 
-    def __init__(self, shard: Shard, store: StateStore, clock: Clock) -> None:
+    def __init__(self, shard: Shard, store: StateStore, clock: Clock, writers: Collection[ShardWriter]) -> None:
         self.shard = shard
-        self._store, self._clock = store, clock
+        self._store, self._clock, self._writers = store, clock, writers
         name = str(shard.partition.topic_partition)
         self._committer = Committer(
             shard,
@@ -107,10 +109,22 @@ class ShardWriter:
         """Wait until bulk work may add more changes. Cancellation: atomic."""
         if self.journal.size_bytes >= UNCOMMITTED_BYTES_MAX:
             await self.committed()
-        while self._unstored_bytes >= UNSTORED_BYTES_MAX * (BACKUP_FACTOR if self.shard.standby.is_limited else 1):
+        while self._is_full():
             self.shard.store_now()
             await self._clock.sleep_ms(ROOM_POLL_MS)
             self.note_stored()
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of the changes that the store may lack."""
+        return self.journal.size_bytes + self._unstored_bytes
+
+    def _is_full(self) -> bool:
+        factor = BACKUP_FACTOR if self.shard.standby.is_limited else 1
+        return self._unstored_bytes >= UNSTORED_BYTES_MAX * factor or (
+            self.held_bytes * len(self._writers) >= BROKER_BYTES_MAX * factor
+            and sum(writer.held_bytes for writer in self._writers) >= BROKER_BYTES_MAX * factor
+        )
 
     async def read(self, work: Callable[[Callable[[bytes], Pairs]], Found]) -> Found:
         """Run `work` off the event loop, with a function that scans the store from a key on. Keys have no prefix."""
