@@ -1,12 +1,13 @@
 """Writes to inboxes wait for the state store, because their entries stay in memory until it has them."""
 
 import asyncio
+import weakref
 
 import pytest
 from support.sim.mqtt_sessions import MqttCluster, scenario
 
 from logcluster.broker.mqtt import retained, writer
-from logcluster.core.mqtt import dispatch
+from logcluster.core.mqtt import dispatch, records
 
 SIZE = 5_000
 PAYLOAD = bytes(SIZE)
@@ -63,3 +64,26 @@ async def test_the_shards_of_a_broker_share_a_limit_but_do_not_stop_each_other(c
     hold_store(cluster, cluster.shards(), is_held=False)
     for device in others:
         assert await device.wait_for(10) == payloads
+
+
+@scenario(brokers=1, partitions=1)
+async def test_a_deleted_inbox_keeps_no_message_in_memory_while_it_waits(cluster):
+    device = await cluster.connect("device", expiry_s=0)
+    await device.subscribe("t")
+    device.reads = False
+    await device.publish("t", PAYLOAD)
+    await cluster.wait(lambda: records.CHUNK in cluster.stored_kinds())
+    shard_writer, values = cluster.shards()[0].writer, []
+    read_page = shard_writer.page
+
+    async def page(start, end):
+        pairs = [(key, memoryview(value)) for key, value in await read_page(start, end)]
+        values.extend(weakref.ref(value) for _, value in pairs)
+        shard_writer.room = asyncio.Event().wait
+        return pairs
+
+    shard_writer.page = page
+    await device.close()
+    await cluster.wait(lambda: records.CHUNK not in cluster.stored_kinds())
+    assert cluster.shards()[0].sessions.garbage
+    assert [value() for value in values] == [None]

@@ -222,13 +222,13 @@ class SessionShard:
         )
         while True:
             async with self._store_reads:
-                pairs = await self.writer.page(start, end)
-            if not pairs:
+                keys = [key for key, _ in await self.writer.page(start, end)]  # thousands of sweeps may wait at once
+            if not keys:
                 break
-            for key, _ in pairs:
+            for key in keys:
                 self.journal.delete(key)
             self.journal.end()
-            start = pairs[-1][0] + b"\0"
+            start = keys[-1] + b"\0"
             await self.writer.room()
         del self.sessions.garbage[session_id]
         self.journal.delete(records.numbered_key(records.GARBAGE, session_id))
