@@ -52,6 +52,7 @@ logger = logging.getLogger("logcluster.client")
 
 FETCHES_PER_BROKER_MAX = 3
 """More than one only for partitions that began to want data later than others, which wait already."""
+OVERRUN_MS_MAX = 150_000
 WAIT_BESIDE_OTHERS_MS_MAX = 500
 OUT_OF_RANGE_HINT = 'create the consumer with `on_out_of_range="earliest"` or `"latest"`, or call `seek`'
 
@@ -111,6 +112,8 @@ class Fetcher:
         self._loop = asyncio.get_running_loop()
         self._chunks: deque[Chunk] = deque()
         self._buffered_size_bytes = 0
+        self._overrun_ms: dict[int, int] = {}
+        """How much longer than its wait the last fetch from each broker took. On a slow link, so will the next."""
         self._fetches: dict[int, dict[_Fetch, None]] = {}
         """On their way, by broker."""
         self._waiters: list[asyncio.Future[None]] = []
@@ -307,6 +310,7 @@ class Fetcher:
     async def _fetch(self, fetch: _Fetch) -> None:
         error: LogClusterError | None = None
         response = FetchAnswer([])
+        due_ms = self._clock.monotonic_ms() + fetch.request.max_wait_ms
         try:
             stubs = self._connections.stubs(fetch.broker_id)
             # Short at first, because a broker that fell silent may have been replaced; longer if it is only slow.
@@ -315,13 +319,14 @@ class Fetcher:
             response = await call_patiently(
                 stubs.fetch,
                 fetch.request,
-                timeout_ms=fetch.request.max_wait_ms + grace_ms,
+                timeout_ms=fetch.request.max_wait_ms + max(grace_ms, 2 * self._overrun_ms.get(fetch.broker_id, 0)),
                 silence_ms_max=SILENCE_MS + grace_ms,
             )
         except LogClusterError as raised:
             error = raised
         finally:
             self._ended_fetch(fetch)
+        self._overrun_ms[fetch.broker_id] = min(self._clock.monotonic_ms() - due_ms, OVERRUN_MS_MAX)
         if error is None:
             for state, _ in fetch.asked.values():
                 state.attempts = 0
