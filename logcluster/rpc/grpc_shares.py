@@ -17,7 +17,8 @@ from logcluster.rpc.grpc_forwarder import Link
 from logcluster.rpc.grpc_intake import GrpcLinks
 from logcluster.rpc.interceptors import Handler, behaviour_of, replace_behaviour
 from logcluster.rpc.lane.connection_slots import ConnectionSlots, connection_limit_error
-from logcluster.rpc.request_budget import STALL_CHECK_INTERVAL_MS, STALL_CHECKS_MAX
+from logcluster.rpc.read_progress import ReadProgress
+from logcluster.rpc.request_budget import STALL_CHECK_INTERVAL_MS
 from logcluster.wire.status import status_from_error
 
 COUNTED_SIZE_BYTES_MIN: Final = 16 * KIB
@@ -111,6 +112,7 @@ class _UnreadResponse:
         self, pool: Pool, user: str, size_bytes: int, link: Link, on_limit: Callable[[str, str], None]
     ) -> None:
         self._pool, self._user, self._size_bytes, self._link, self._on_limit = pool, user, size_bytes, link, on_limit
+        self._progress = ReadProgress()
         pool.add(user, size_bytes)
         self._check_later()
 
@@ -124,7 +126,7 @@ class _UnreadResponse:
         self._timer = loop.call_later(STALL_CHECK_INTERVAL_MS / 1000, self._check, self._link.sent_bytes)
 
     def _check(self, sent_bytes: int) -> None:
-        is_stalled = (self._link.sent_bytes - sent_bytes) * STALL_CHECKS_MAX < self._size_bytes
+        is_stalled = not self._progress.check(self._link.sent_bytes - sent_bytes)
         if is_stalled and not self._pool.fits(self._user, 1):
             self._on_limit(self._pool.limit, self._user)
             self._link.evict()

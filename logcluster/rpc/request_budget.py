@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable
 from typing import Final
 
+from logcluster.core.rights.pools import RESERVE_DIVISOR
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB, MIB, REQUEST_BYTES_DEFAULT, UNAUTHENTICATED_BYTES_MAX
@@ -26,6 +27,8 @@ STALL_CHECKS_MAX: Final = 16
 MODEST_SIZE_BYTES_MAX: Final = 256 * KIB
 MODEST_CHECKS_SKIPPED: Final = 4
 """A modest request is checked less often, because a slow link delivers it in few TLS records."""
+LIGHT_USER_DIVISOR: Final = 32
+"""The reserve of a pool is for users who hold at most this part of it, or one request."""
 CROWD_COUNT: Final = 32
 CROWDED_READ_BYTES: Final = 4 * KIB
 """A waiting request holds what was read with its size. So while `CROWD_COUNT` of a user's wait, its reads are small."""
@@ -146,10 +149,12 @@ class _Pool:
         held_bytes = 0 if lease.user == ANONYMOUS else self._held.get(lease.user, 0)
         if held_bytes and 4 * (held_bytes + lease.size_bytes) > 3 * self._size_bytes_max:
             return False
+        is_light = not held_bytes or LIGHT_USER_DIVISOR * (held_bytes + lease.size_bytes) <= self._size_bytes_max
+        reserve_bytes = 0 if is_light else self._size_bytes_max // RESERVE_DIVISOR
         held_bytes = self._held.get(lease.client, 0)
         if held_bytes and 2 * (held_bytes + lease.size_bytes) > self._size_bytes_max:
             return False
-        if self.size_bytes and self.size_bytes + lease.size_bytes > self._size_bytes_max:
+        if self.size_bytes and self.size_bytes + lease.size_bytes > self._size_bytes_max - reserve_bytes:
             self._is_full = True
             return False
         return True
@@ -167,8 +172,8 @@ class _Pool:
                 continue
             if (lease.received_bytes - before) * STALL_CHECKS_MAX < lease.size_bytes:
                 stalled.append(lease)
-        for lease in stalled:
-            if lease in self._granted:
+        for lease in sorted(stalled, key=lambda one: one.received_bytes):
+            if lease in self._granted and self._is_wanted(lease):
                 lease.on_stalled()
 
 

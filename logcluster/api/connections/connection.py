@@ -20,6 +20,7 @@ from logcluster.broker.health.isolation import ISOLATED
 from logcluster.model.errors import LogClusterError, Overloaded
 from logcluster.model.limits import KIB
 from logcluster.rpc.lane.network import LaneProtocol, abort_later
+from logcluster.rpc.read_progress import ReadProgress
 from logcluster.rpc.request_budget import EVICTED, STALL_CHECK_INTERVAL_MS, STALL_CHECKS_MAX, STALLED
 
 CLOGGED_TIMEOUT_MS: Final = 60_000
@@ -56,8 +57,8 @@ class ClientConnection(LaneProtocol, ABC):
 
     __slots__ = (
         "_clogged_ms", "_counted_bytes", "_delivery_samples", "_is_counting", "_is_external", "_keeps_output",
-        "_rights_version", "_sample_ms", "_sampled_bytes", "caller", "certificate", "deadline_ms", "is_lost",
-        "listener", "login", "peer", "socket", "user",
+        "_progress", "_rights_version", "_sample_ms", "_sampled_bytes", "caller", "certificate", "deadline_ms",
+        "is_lost", "listener", "login", "peer", "socket", "user",
     )  # fmt: skip
 
     def __init__(self, listener: ClientListener, *, is_external: bool) -> None:
@@ -68,6 +69,7 @@ class ClientConnection(LaneProtocol, ABC):
         self.is_lost, self._is_counting, self._is_external = False, True, is_external
         self._rights_version = listener.rights_version
         self._clogged_ms = self._counted_bytes = self._sample_ms = self._sampled_bytes = 0
+        self._progress = ReadProgress()
         self._delivery_samples = 0
         """Positive while the output may hold deliveries. Each sample that finds no output decreases it."""
         self._keeps_output = False
@@ -316,6 +318,7 @@ class ClientConnection(LaneProtocol, ABC):
                 size_bytes <= self.listener.buffers.bytes_max // SMALL_INPUT_DIVISOR
                 or not self.listener.pools.has_shares()
             )
+        is_paced |= self._progress.check(before - size_bytes if unsent_bytes else 0)
         if is_stalled and not is_paced and not self.listener.buffers.fits(user, 1):
             self._keeps_output = has_deliveries
             self._evict_for_buffers()

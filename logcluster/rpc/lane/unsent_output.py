@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from logcluster.core.rights.pools import Pool
-from logcluster.rpc.request_budget import STALL_CHECKS_MAX
+from logcluster.rpc.read_progress import ReadProgress
 
 
 class UnsentOutput:
     """Exists only while a connection's socket is full, so clients that keep up cost nothing."""
 
-    __slots__ = ("_checked_bytes", "_pool", "_size_bytes", "_user")
+    __slots__ = ("_checked_bytes", "_pool", "_progress", "_size_bytes", "_user")
 
     def __init__(self, pool: Pool, user: str) -> None:
         self._pool, self._user = pool, user
         self._size_bytes = self._checked_bytes = 0
+        self._progress = ReadProgress()
 
     @property
     def is_over_share(self) -> bool:
@@ -29,6 +30,6 @@ class UnsentOutput:
         self._size_bytes = size_bytes
 
     def check_stalled(self) -> bool:
-        """Return whether hardly anything was read since the previous call."""
+        """Return whether the client has stopped reading."""
         before, self._checked_bytes = self._checked_bytes, self._size_bytes
-        return before > 0 and (before - self._size_bytes) * STALL_CHECKS_MAX < before
+        return before > 0 and not self._progress.check(before - self._size_bytes)

@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
+from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import NOBODY
 from logcluster.model.limits import MIB
 from logcluster.rpc import request_budget
+from logcluster.rpc.lane.unsent_output import UnsentOutput
 from logcluster.rpc.request_budget import RequestBudget, UnauthenticatedPool
 
 
@@ -97,4 +99,22 @@ async def test_the_clients_of_one_user_leave_a_quarter_to_other_users():
         callers = [NOBODY._replace(principal=user, client_id=str(number)) for number in range(100)]
         return sum(budget.reserve(one, MIB, on_granted=bool, on_stalled=bool).is_granted for one in callers)
 
-    assert [granted("first"), granted("second")] == [72, 24]
+    assert [granted("first"), granted("second"), granted("third")] == [72, 12, 3]
+
+
+async def test_stalled_requests_are_ended_only_until_none_waits(monkeypatch):
+    monkeypatch.setattr(request_budget, "STALL_CHECK_INTERVAL_MS", 0)
+    bench = Bench()
+    for client, received_bytes in (("far", 9), ("begun", 1), ("half", 5), ("waiting", 0)):
+        bench.reserve(client, 48).received_bytes = received_bytes
+    for _ in range(8):
+        await asyncio.sleep(0)
+    assert (bench.stalled, bench.granted) == (["begun"], ["waiting"])
+
+
+def test_a_slow_reader_of_a_large_response_stalls_only_after_it_has_stopped():
+    output, stalls = UnsentOutput(Pool("limit", MIB), "user"), []
+    for read_kb in (0, 100, 100, 100, 200, 200, 200, 200, 200, 200):
+        output.count(8 * MIB - read_kb * 1_000)
+        stalls.append(output.check_stalled())
+    assert stalls == [False] * 9 + [True]
