@@ -76,12 +76,12 @@ class Channel:
         except Exception as error:  # noqa: BLE001 - other channels and connections go on
             self._refuse_frame(error, payload[:4] if kind == METHOD else methods.PUBLISH)
             return
-        if incoming.missing_bytes:
-            memory.progress(incoming)
-        else:
+        if not incoming.missing_bytes:
             self._incoming = None
             self._submit(incoming)
             memory.end(incoming)  # last, or the memory of a message that has to wait would be granted to the next one
+        elif kind != HEADER:
+            memory.progress(incoming)
 
     def _refuse_frame(self, error: Exception, cause: bytes) -> None:
         """Take no more commands. Those that came before the frame are still applied."""
@@ -94,15 +94,15 @@ class Channel:
             self._context.fail(refusal, cause)
 
     def _on_method(self, payload: bytes) -> None:
-        is_close = payload.startswith(methods.CHANNEL_CLOSE)
-        if self._incoming is not None and not is_close:
-            raise AmqpError(ReplyCode.UNEXPECTED_FRAME, "expected the content of basic.publish, got a method")
-        if is_close:
+        method = payload[:4]
+        if method == methods.CHANNEL_CLOSE:
             self._is_close_requested = True
             self.finish()
-        elif payload.startswith(methods.PUBLISH):
+        elif self._incoming is not None:
+            raise AmqpError(ReplyCode.UNEXPECTED_FRAME, "expected the content of basic.publish, got a method")
+        elif method == methods.PUBLISH:
             self._incoming = Incoming(payload)
-        elif not payload.startswith(methods.CHANNEL_CLOSE_OK):  # that one may answer the previous channel's error
+        elif method != methods.CHANNEL_CLOSE_OK:  # that one may answer the previous channel's error
             self._submit(payload)
 
     def _on_frame_after_error(self, payload: bytes) -> None:

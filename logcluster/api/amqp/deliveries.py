@@ -135,18 +135,26 @@ class Deliveries:
 
     def settle(self, taken: list[Tagged], outcome: Outcome) -> None:
         """Report the outcome of deliveries that were taken from `unsettled`."""
-        self._context.listener.totals.settled[outcome] += len(taken)
-        self._unsettled_count -= len(taken)
+        if len(taken) == 1:
+            source, delivered = taken[0][1]
+            self._settle(source, (delivered,), outcome)
+            return
         by_source: dict[Source, list[Delivered]] = {}
         for _, (source, delivered) in taken:
             by_source.setdefault(source, []).append(delivered)
         for source, deliveries in by_source.items():
-            source.holder.settle(deliveries, outcome)
-            source.unsettled_count -= len(deliveries)
-            if source.window is not None:
-                self.prefetch.count(source.window, -len(deliveries))
-            if source.is_retired:
-                self.retire(source)
+            self._settle(source, deliveries, outcome)
+
+    def _settle(self, source: Source, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
+        count = len(deliveries)
+        self._context.listener.totals.settled[outcome] += count
+        self._unsettled_count -= count
+        source.holder.settle(deliveries, outcome)
+        source.unsettled_count -= count
+        if source.window is not None:
+            self.prefetch.count(source.window, -count)
+        if source.is_retired:
+            self.retire(source)
 
     def settle_at_commit(self, taken: list[Tagged], outcome: Outcome) -> None:
         if taken:

@@ -21,6 +21,8 @@ _TYPES: Final = frozenset({METHOD, HEADER, BODY, HEARTBEAT})
 _START: Final = struct.Struct(">BHI")
 _CONTENT: Final = struct.Struct(">HHQ")
 _END: Final = b"\xce"
+_START_BYTES: Final = _START.size
+_END_BYTE: Final = _END[0]
 
 
 class FrameReader:
@@ -59,8 +61,8 @@ class FrameReader:
         """
         while True:
             data, start = self._data, self._position
-            wanted = _START.size
-            if len(data) - start >= wanted:
+            wanted, data_end = _START_BYTES, len(data)
+            if data_end - start >= wanted:
                 kind, channel, size = _START.unpack_from(data, start)
                 wanted = size + FRAME_OVERHEAD_BYTES
                 if kind not in _TYPES:
@@ -68,14 +70,14 @@ class FrameReader:
                 # RabbitMQ does not count the frame's own bytes against the limit, and some clients rely on that.
                 if size > self.frame_bytes_max:
                     raise MalformedData(f"a frame has {wanted} bytes; the maximum is {self.frame_bytes_max}")
-                if (end := start + wanted) <= len(data):
-                    if data[end - 1] != _END[0]:
+                if (end := start + wanted) <= data_end:
+                    if data[end - 1] != _END_BYTE:
                         raise MalformedData("a frame has an invalid end marker")
-                    if end == len(data):  # an idle connection keeps no buffer
+                    if end == data_end:  # an idle connection keeps no buffer
                         self._data, self._position = b"", 0
                     else:
                         self._position = end
-                    return kind, channel, data[start + _START.size : end - 1]
+                    return kind, channel, data[start + _START_BYTES : end - 1]
             if self.buffered_bytes < wanted:
                 return None
             self._data, self._position, self._parts = data[start:] + self._parts, 0, bytearray()
@@ -105,8 +107,9 @@ def read_content_header(payload: bytes) -> tuple[int, bytes]:
 
 def content_frames(channel: int, properties: bytes, body: bytes, frame_bytes_max: int) -> bytes:
     """Build the content header and the body frames that follow a method."""
-    header = frame(HEADER, channel, _CONTENT.pack(BASIC_CLASS, 0, len(body)) + properties)
-    step = frame_bytes_max - FRAME_OVERHEAD_BYTES
-    if len(body) <= step:
-        return header + frame(BODY, channel, body) if body else header
-    return b"".join([header, *(frame(BODY, channel, body[at : at + step]) for at in range(0, len(body), step))])
+    size, step = len(body), frame_bytes_max - FRAME_OVERHEAD_BYTES
+    start = _START.pack(HEADER, channel, _CONTENT.size + len(properties)) + _CONTENT.pack(BASIC_CLASS, 0, size)
+    if 0 < size <= step:
+        return b"".join((start, properties, _END, _START.pack(BODY, channel, size), body, _END))
+    header = start + properties + _END
+    return b"".join([header, *(frame(BODY, channel, body[at : at + step]) for at in range(0, size, step))])

@@ -75,7 +75,7 @@ class Publication:
             headers.append((BCC_HEADER, blind_copies))
         if fields.EXPIRATION in found:
             headers.append(expiry_header(now_ms + _expiration_ms(found[fields.EXPIRATION][1:])))
-        self.message = Message(routing_key.encode(), body, headers)
+        self.message = tuple.__new__(Message, (routing_key.encode(), body, headers))
 
     def headers(self) -> Table:
         """Decode the application's headers."""
@@ -166,7 +166,7 @@ def to_delivery(message: Message, queue_name: str) -> Content:
     if properties is not None and len(key) <= SHORT_STRING_BYTES_MAX and len(exchange) <= SHORT_STRING_BYTES_MAX:
         try:
             split_properties(properties)
-            return Content(exchange.decode(), key.decode(), properties, body)
+            return tuple.__new__(Content, (exchange.decode(), key.decode(), properties, body))
         except (MalformedData, UnicodeDecodeError):
             pass
     return Content("", queue_name, _foreign_properties(message), body)
