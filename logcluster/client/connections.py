@@ -160,8 +160,10 @@ async def call_patiently(
     """
     try:
         pending = method(request, timeout=timeout_ms / 1000)
-        if silence_ms_max < timeout_ms and isinstance(pending, ClientCall):
-            pending.expire_in_silence(SILENCE_MS, silence_ms_max - SILENCE_MS)
+        if isinstance(pending, ClientCall):
+            pending.is_patient = True
+            if silence_ms_max < timeout_ms:
+                pending.expire_in_silence(SILENCE_MS, silence_ms_max - SILENCE_MS)
         return await pending
     except AioRpcError as error:
         raise error_from_rpc(error) from error

@@ -28,6 +28,7 @@ AioRpcError = grpc.aio.AioRpcError
 DEADLINE_EXCEEDED_DETAILS: Final = "Deadline Exceeded"
 CANCELLED_DETAILS: Final = "Locally cancelled by application!"
 DoneCallback = Callable[[Any], None]
+EXTENSION_S = 2
 
 
 class ClientCall(MessageStream):
@@ -35,7 +36,7 @@ class ClientCall(MessageStream):
 
     __slots__ = ("_callbacks", "_channel", "_code", "_deserialize", "_details", "_done_waiter", "_error",
                  "_initial_metadata", "_not_sent", "_reason", "_serialize",
-                 "_trailing_metadata", "has_iterator", "writing_ended")  # fmt: skip
+                 "_trailing_metadata", "has_iterator", "is_patient", "writing_ended")  # fmt: skip
     answers_once = True
 
     def __init__(self, channel: LaneChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
@@ -50,6 +51,8 @@ class ClientCall(MessageStream):
         self._done_waiter: asyncio.Future[None] | None = None
         self._callbacks: list[DoneCallback] | None = None
         self.has_iterator = False
+        self.is_patient = False
+        """The deadline is extended while a large response arrives. A retry would only queue behind that."""
         self.writing_ended = False
         self._not_sent = False
         self._reason: str | None = None
@@ -148,7 +151,11 @@ class ClientCall(MessageStream):
         self.finish(STATUS_BY_NUMBER.get(number, StatusCode.UNKNOWN), details)
 
     def expire(self) -> None:
-        if self._code is None:
+        connection = self.connection
+        if self.is_patient and connection is not None and connection.is_receiving_large_frame(EXTENSION_S):
+            self.deadline = connection.loop.time() + EXTENSION_S
+            connection.deadlines.watch(self.deadline)
+        elif self._code is None:
             self._abandon()
             self.finish(StatusCode.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED_DETAILS)
 

@@ -247,6 +247,9 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         if is_last:
             self._flush()
 
+    def is_receiving_large_frame(self, silence_s_max: float) -> bool:
+        return bool(self._decoder.large_size_bytes) and self.loop.time() - self.heard_at < silence_s_max
+
     def eof_received(self) -> bool | None:
         return None
 

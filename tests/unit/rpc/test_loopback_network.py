@@ -330,6 +330,24 @@ def test_a_patient_call_ends_soon_after_the_server_has_fallen_silent() -> None:
     run_virtual(scenario)
 
 
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_a_patient_call_outlasts_its_deadline_only_while_its_response_arrives(is_cut: bool) -> None:
+    async def scenario() -> None:
+        async with World() as world:
+            await world.channel.connect()
+            link = world.network.link("s", "c")
+            link.delay_ms_min = link.delay_ms_max = 500
+            call = world.unary(bytes(3_000_000), timeout=1)
+            call.is_patient = True
+            await asyncio.sleep(1.5)
+            assert not call.done()
+            if is_cut:
+                world.network.cut("s", "c")
+            assert await call.code() is (grpc.StatusCode.DEADLINE_EXCEEDED if is_cut else grpc.StatusCode.OK)
+
+    run_virtual(scenario)
+
+
 def test_rounds_visit_everybody_once_in_an_interval_and_few_at_a_time() -> None:
     async def scenario() -> None:
         loop = asyncio.get_running_loop()
