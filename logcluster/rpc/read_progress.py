@@ -18,6 +18,6 @@ class ReadProgress:
         self._checks_left = 0
 
     def check(self, read_bytes: int) -> bool:
-        """Take what the client has read since the previous check, and return whether it has read recently."""
+        """Take the bytes that were read since the previous check, and return whether the transfer is advancing."""
         self._checks_left = PATIENT_CHECKS if read_bytes >= READ_BYTES_MIN else max(0, self._checks_left - 1)
         return self._checks_left > 0

@@ -18,6 +18,7 @@ from logcluster.core.rights.pools import RESERVE_DIVISOR
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB, MIB, REQUEST_BYTES_DEFAULT, UNAUTHENTICATED_BYTES_MAX
+from logcluster.rpc.read_progress import ReadProgress
 
 ORDINARY_SIZE_BYTES_MAX: Final = 2 * MIB
 """Larger requests have their own pool, so that they cannot keep batches of the default size waiting."""
@@ -27,6 +28,8 @@ STALL_CHECKS_MAX: Final = 16
 MODEST_SIZE_BYTES_MAX: Final = 256 * KIB
 MODEST_CHECKS_SKIPPED: Final = 4
 """A modest request is checked less often, because a slow link delivers it in few TLS records."""
+SPARED_DIVISOR: Final = 4
+"""The oldest slow requests may keep this part of a pool while they advance, or retries would let none finish."""
 LIGHT_USER_DIVISOR: Final = 32
 """The reserve of a pool is for users who hold at most this part of it, or one request."""
 CROWD_COUNT: Final = 32
@@ -45,7 +48,7 @@ class Lease:
     """
 
     __slots__ = ("checked_bytes", "client", "is_arriving", "is_granted", "on_granted", "on_stalled", "pool",
-                 "received_bytes", "size_bytes", "skipped_checks", "user")  # fmt: skip
+                 "progress", "received_bytes", "size_bytes", "skipped_checks", "user")  # fmt: skip
 
     def __init__(
         self,
@@ -64,6 +67,7 @@ class Lease:
         self.is_granted = False
         self.is_arriving = True
         self.received_bytes = self.skipped_checks = 0
+        self.progress = ReadProgress()
         self.checked_bytes: int | None = None
 
     def release(self) -> None:
@@ -161,7 +165,7 @@ class _Pool:
 
     def _check_stalls(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(STALL_CHECK_INTERVAL_MS / 1000, self._check_stalls)
-        stalled = []
+        stalled, spare_bytes = [], self._size_bytes_max // SPARED_DIVISOR
         for lease in self._granted:
             if lease.skipped_checks and lease.is_arriving:
                 lease.skipped_checks -= 1
@@ -170,7 +174,9 @@ class _Pool:
             before, lease.checked_bytes = lease.checked_bytes, lease.received_bytes if lease.is_arriving else None
             if before is None or not lease.is_arriving or not self._is_wanted(lease):
                 continue
-            if (lease.received_bytes - before) * STALL_CHECKS_MAX < lease.size_bytes:
+            if lease.progress.check(lease.received_bytes - before) and lease.size_bytes <= spare_bytes:
+                spare_bytes -= lease.size_bytes
+            elif (lease.received_bytes - before) * STALL_CHECKS_MAX < lease.size_bytes:
                 stalled.append(lease)
         for lease in sorted(stalled, key=lambda one: one.received_bytes):
             if lease in self._granted and self._is_wanted(lease):

@@ -64,6 +64,9 @@ class ContentMemory:
         if (self._size_bytes <= UNCOVERED_BYTES_MAX and buffered_bytes <= UNCOVERED_BYTES_MAX) or self._leases:
             if self._cover is not None:
                 self.uncover()
+            if len(self._leases) == 1:  # on a slow link, whole frames arrive too rarely to show progress
+                ((message, lease),) = self._leases.items()
+                lease.received_bytes = message.size_bytes - message.missing_bytes + buffered_bytes
             return
         if self._cover is None:
             size_bytes = self._size_bytes if self._size_bytes > UNCOVERED_BYTES_MAX else frame_bytes_max

@@ -118,3 +118,14 @@ def test_a_slow_reader_of_a_large_response_stalls_only_after_it_has_stopped():
         output.count(8 * MIB - read_kb * 1_000)
         stalls.append(output.check_stalled())
     assert stalls == [False] * 9 + [True]
+
+
+async def test_the_oldest_slow_request_is_spared_while_it_advances(monkeypatch):
+    monkeypatch.setattr(request_budget, "STALL_CHECK_INTERVAL_MS", 0)
+    bench = Bench()
+    leases = [bench.reserve(str(number), 40) for number in range(40)]
+    for _ in range(8):
+        for lease in leases:
+            lease.received_bytes += 10_000
+        await asyncio.sleep(0)
+    assert bench.stalled[:3] == ["1", "2", "3"] and "0" not in bench.stalled
