@@ -177,12 +177,14 @@ if TYPE_CHECKING:
         ResourceType as ResourceType,
     )
     from logcluster.model.routing.entries import (
+        AppliedPolicy as AppliedPolicy,
         Binding as Binding,
         ConnectionDescription as ConnectionDescription,
         Definitions as Definitions,
         Exchange as Exchange,
         NamedQueue as NamedQueue,
         Owner as Owner,
+        Policy as Policy,
         QueueCounts as QueueCounts,
         QueueOptions as QueueOptions,
     )
@@ -197,6 +199,7 @@ _NAMES = {
     "AclDecision": "logcluster.client.admin.rights",
     "AclOperation": "logcluster.model.rights",
     "Admin": "logcluster.client.admin.cluster",
+    "AppliedPolicy": "logcluster.model.routing.entries",
     "BalancePlan": "logcluster.model.balance",
     "BalanceStatus": "logcluster.model.balance",
     "Binding": "logcluster.model.routing.entries",
@@ -262,6 +265,7 @@ _NAMES = {
     "PartitionProgress": "logcluster.client.admin.group_progress",
     "PatternType": "logcluster.model.rights",
     "Permission": "logcluster.model.rights",
+    "Policy": "logcluster.model.routing.entries",
     "PreparedFacts": "logcluster.client.transactions.prepared",
     "PreparedTransaction": "logcluster.client.transactions.prepared",
     "Producer": "logcluster.client.producer",

@@ -8,6 +8,7 @@ from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     NO_OPTIONS,
+    AppliedPolicy,
     Binding,
     Definitions,
     Exchange,
@@ -15,6 +16,8 @@ from logcluster.model.routing.entries import (
     NamedQueue,
     Overflow,
     Owner,
+    Policy,
+    PolicyTarget,
     QueueOptions,
     Table,
 )
@@ -33,6 +36,7 @@ def exchange_to_proto(exchange: Exchange) -> pb.ExchangeEntry:
         is_auto_delete=exchange.is_auto_delete,
         is_internal=exchange.is_internal,
         arguments_json=_json(exchange.arguments),
+        policy=_applied_to_proto(exchange.policy),
     )
 
 
@@ -46,6 +50,7 @@ def exchange_from_proto(message: pb.ExchangeEntry) -> Exchange:
         is_durable=message.is_durable,
         is_auto_delete=message.is_auto_delete,
         is_internal=message.is_internal,
+        policy=_applied_from_proto(message.policy) if message.HasField("policy") else None,
         arguments=table_from_json(message.arguments_json),
     )
 
@@ -75,6 +80,7 @@ def queue_to_proto(queue: NamedQueue) -> pb.QueueEntry:
         options=None if queue.options == NO_OPTIONS else _options_to_proto(queue.options),
         id=queue.id,
         topic_id=queue.topic_id or b"",
+        policy=_applied_to_proto(queue.policy),
     )
 
 
@@ -89,6 +95,7 @@ def queue_from_proto(message: pb.QueueEntry) -> NamedQueue:
         options=_options_from_proto(message.options) if message.HasField("options") else NO_OPTIONS,
         id=message.id,
         topic_id=TopicId(message.topic_id) if message.topic_id else None,
+        policy=_applied_from_proto(message.policy) if message.HasField("policy") else None,
     )
 
 
@@ -114,12 +121,52 @@ def binding_from_proto(message: pb.BindingEntry) -> Binding:
     )
 
 
+def policy_to_proto(policy: Policy) -> pb.PolicyEntry:
+    if not -(2**63) <= policy.priority < 2**63:
+        raise InvalidRequest("the priority of a policy must fit into 64 bits")
+    return pb.PolicyEntry(
+        virtual_host=policy.virtual_host,
+        name=policy.name,
+        pattern=policy.pattern,
+        apply_to=policy.apply_to,
+        priority=policy.priority,
+        definition_json=_json(policy.definition),
+        is_operator=policy.is_operator,
+    )
+
+
+def policy_from_proto(message: pb.PolicyEntry) -> Policy:
+    return Policy(
+        virtual_host=message.virtual_host,
+        name=message.name,
+        pattern=message.pattern,
+        apply_to=cast(PolicyTarget, message.apply_to or "all"),
+        priority=message.priority,
+        definition=table_from_json(message.definition_json),
+        is_operator=message.is_operator,
+    )
+
+
+def _applied_to_proto(policy: AppliedPolicy | None) -> pb.AppliedPolicy | None:
+    if policy is None:
+        return None
+    return pb.AppliedPolicy(
+        name=policy.name, operator_name=policy.operator_name, definition_json=_json(policy.definition)
+    )
+
+
+def _applied_from_proto(message: pb.AppliedPolicy) -> AppliedPolicy:
+    definition = table_from_json(message.definition_json)
+    return AppliedPolicy(name=message.name, operator_name=message.operator_name, definition=definition)
+
+
 def definitions_to_proto(definitions: Definitions) -> pb.RoutingDefinitions:
     return pb.RoutingDefinitions(
         virtual_hosts=definitions.virtual_hosts,
         exchanges=map(exchange_to_proto, definitions.exchanges),
         queues=map(queue_to_proto, definitions.queues),
         bindings=map(binding_to_proto, definitions.bindings),
+        policies=map(policy_to_proto, definitions.policies),
     )
 
 
@@ -129,6 +176,7 @@ def definitions_from_proto(message: pb.RoutingDefinitions) -> Definitions:
         exchanges=tuple(map(exchange_from_proto, message.exchanges)),
         queues=tuple(map(queue_from_proto, message.queues)),
         bindings=tuple(map(binding_from_proto, message.bindings)),
+        policies=tuple(map(policy_from_proto, message.policies)),
     )
 
 
@@ -148,6 +196,7 @@ def _options_to_proto(options: QueueOptions) -> pb.QueueEntryOptions:
         priority_max=options.priority_max,
         is_single_active_consumer=options.is_single_active_consumer,
         delivery_limit=options.delivery_limit,
+        consumer_timeout_ms=options.consumer_timeout_ms,
     )
 
 
@@ -164,4 +213,5 @@ def _options_from_proto(message: pb.QueueEntryOptions) -> QueueOptions:
         priority_max=message.priority_max,
         is_single_active_consumer=message.is_single_active_consumer,
         delivery_limit=message.delivery_limit if has("delivery_limit") else None,
+        consumer_timeout_ms=message.consumer_timeout_ms if has("consumer_timeout_ms") else None,
     )

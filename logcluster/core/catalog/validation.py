@@ -45,7 +45,6 @@ PREDECLARED: Final[Mapping[str, ExchangeType]] = {
 }
 _UNSUPPORTED: Final = frozenset(
     {
-        "x-consumer-timeout",
         "x-delayed-type",
         "x-max-age",
         "x-message-deduplication",
@@ -142,6 +141,7 @@ def queue_options(queue: NamedQueue) -> QueueOptions:
         priority_max=arguments.integer("x-max-priority", 0, 255) or 0,
         is_single_active_consumer=arguments.flag("x-single-active-consumer"),
         delivery_limit=None if delivery_limit is None or delivery_limit < 0 else delivery_limit,
+        consumer_timeout_ms=arguments.integer("x-consumer-timeout", 0, INT64_MAX),
     )
     if options.dead_letter_routing_key is not None and options.dead_letter_exchange is None:
         raise arguments.invalid("x-dead-letter-routing-key", "it requires x-dead-letter-exchange")

@@ -1,4 +1,4 @@
-"""The entries of the catalog: virtual hosts, exchanges, queues and bindings."""
+"""The entries of the catalog: virtual hosts, exchanges, queues, bindings and policies."""
 
 from __future__ import annotations
 
@@ -22,6 +22,9 @@ Table: TypeAlias = Mapping[str, FieldValue]
 
 ExchangeType: TypeAlias = Literal["direct", "fanout", "topic", "headers"]
 Overflow: TypeAlias = Literal["drop-head", "reject-publish", "reject-publish-dlx"]
+PolicyTarget: TypeAlias = Literal[
+    "all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges", "virtual_host"
+]
 
 DEFAULT_VIRTUAL_HOST: Final = "/"
 DEFAULT_EXCHANGE: Final = ""
@@ -67,6 +70,38 @@ def _encoded(name: str, forbidden: re.Pattern[str], length_max: int) -> str:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Policy:
+    """Configures the queues or exchanges whose names match a pattern, including those that are declared later."""
+
+    virtual_host: str = DEFAULT_VIRTUAL_HOST
+    """The virtual host."""
+    name: str
+    """The name, which is unique among the policies, or the operator policies, of the virtual host."""
+    pattern: str
+    """A regular expression, which is searched for in each name."""
+    apply_to: PolicyTarget = "all"
+    """The kind of entries that it can match."""
+    priority: int = 0
+    """Of the policies that match an entry, only the one with the highest priority applies."""
+    definition: Table = field(default_factory=dict)
+    """The settings, such as `max-length`."""
+    is_operator: bool = False
+    """An operator policy applies in addition to an ordinary one, and caps its limits."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AppliedPolicy:
+    """The policies that are in effect for a queue or an exchange."""
+
+    name: str = ""
+    """The name of the policy, or an empty string."""
+    operator_name: str = ""
+    """The name of the operator policy, or an empty string."""
+    definition: Table = field(default_factory=dict)
+    """Their combined settings."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Exchange:
     """Routes each message to the queues and exchanges that are bound to it."""
 
@@ -84,8 +119,18 @@ class Exchange:
     """Only other exchanges can publish to it."""
     arguments: Table = field(default_factory=dict)
     """Optional arguments, such as `alternate-exchange`."""
+    policy: AppliedPolicy | None = None
+    """The policies in effect. A declaration ignores this field."""
     author: str = field(default="", compare=False, repr=False)
     """Used by brokers: on whose behalf the entry passes messages on. Clients neither set nor receive it."""
+
+    @property
+    def alternate(self) -> str | None:
+        """The exchange for the messages that match no binding. The argument takes precedence over a policy."""
+        name = self.arguments.get("alternate-exchange")
+        if name is None and self.policy is not None:
+            name = self.policy.definition.get("alternate-exchange")
+        return name if isinstance(name, str) else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +147,7 @@ class Owner:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueOptions:
-    """A queue's validated arguments. None means that there is no limit, or that the feature is off."""
+    """A queue's settings in effect. None means that there is no limit, or that the feature is off."""
 
     message_ttl_ms: int | None = None
     """How long a message may wait (`x-message-ttl`)."""
@@ -124,6 +169,8 @@ class QueueOptions:
     """Only one consumer at a time receives messages (`x-single-active-consumer`)."""
     delivery_limit: int | None = None
     """The number of times that a message may be requeued. It is dead-lettered when it is requeued once more."""
+    consumer_timeout_ms: int | None = None
+    """How long a consumer may hold a message without acknowledging it (`x-consumer-timeout`)."""
 
 
 NO_OPTIONS: Final = QueueOptions()
@@ -151,11 +198,13 @@ class NamedQueue:
     """The connection of an exclusive queue, otherwise `None`."""
     # The catalog sets the fields below.
     options: QueueOptions = NO_OPTIONS
-    """The validated arguments."""
+    """The settings in effect, from the arguments and the policies."""
     id: int = 0
     """Differs from the ID of every other queue, including deleted queues of the same name."""
     topic_id: TopicId | None = None
     """The ID of the queue's topic, or `None` for an exclusive queue."""
+    policy: AppliedPolicy | None = None
+    """The policies in effect. A declaration ignores this field."""
     author: str = field(default="", compare=False, repr=False)
     """Used by brokers: on whose behalf the entry passes messages on. Clients neither set nor receive it."""
 
@@ -197,6 +246,8 @@ class Definitions:
     """The queues."""
     bindings: tuple[Binding, ...] = ()
     """The bindings."""
+    policies: tuple[Policy, ...] = ()
+    """The policies and operator policies."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

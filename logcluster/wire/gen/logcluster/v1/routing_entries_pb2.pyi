@@ -19,13 +19,85 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
-class ExchangeEntry(_message.Message):
+class PolicyEntry(_message.Message):
     """The entries of the catalog. Every `arguments_json` is a JSON object, or empty. A value that JSON
     lacks is an object with one tag: {"$bytes": BASE64}, {"$decimal": "1.50"}, {"$time": ISO 8601} or
     {"$float": "nan"}. A nested table that would look like such an object is {"$table": {...}}.
 
-    Routes each message to the queues and exchanges that are bound to it.
+    Configures the queues or exchanges whose names match a pattern.
     """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VIRTUAL_HOST_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    PATTERN_FIELD_NUMBER: _builtins.int
+    APPLY_TO_FIELD_NUMBER: _builtins.int
+    PRIORITY_FIELD_NUMBER: _builtins.int
+    DEFINITION_JSON_FIELD_NUMBER: _builtins.int
+    IS_OPERATOR_FIELD_NUMBER: _builtins.int
+    virtual_host: _builtins.str
+    name: _builtins.str
+    pattern: _builtins.str
+    """A regular expression, which is searched for in each name."""
+    apply_to: _builtins.str
+    """all (also if empty), queues, classic_queues, quorum_queues, streams, exchanges or virtual_host."""
+    priority: _builtins.int
+    """Of the policies that match an entry, only the one with the highest priority applies."""
+    definition_json: _builtins.str
+    """A JSON object, such as {"max-length": 1000}."""
+    is_operator: _builtins.bool
+    """An operator policy applies in addition to an ordinary one, and caps its limits."""
+    def __init__(
+        self,
+        *,
+        virtual_host: _builtins.str = ...,
+        name: _builtins.str = ...,
+        pattern: _builtins.str = ...,
+        apply_to: _builtins.str = ...,
+        priority: _builtins.int = ...,
+        definition_json: _builtins.str = ...,
+        is_operator: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["apply_to", b"apply_to", "definition_json", b"definition_json", "is_operator", b"is_operator", "name", b"name", "pattern", b"pattern", "priority", b"priority", "virtual_host", b"virtual_host"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PolicyEntry: _TypeAlias = PolicyEntry  # noqa: Y015
+
+@_typing.final
+class AppliedPolicy(_message.Message):
+    """The policies in effect for a queue or an exchange."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    OPERATOR_NAME_FIELD_NUMBER: _builtins.int
+    DEFINITION_JSON_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    operator_name: _builtins.str
+    definition_json: _builtins.str
+    """Their combined settings."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        operator_name: _builtins.str = ...,
+        definition_json: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition_json", b"definition_json", "name", b"name", "operator_name", b"operator_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AppliedPolicy: _TypeAlias = AppliedPolicy  # noqa: Y015
+
+@_typing.final
+class ExchangeEntry(_message.Message):
+    """Routes each message to the queues and exchanges that are bound to it."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -36,6 +108,7 @@ class ExchangeEntry(_message.Message):
     IS_AUTO_DELETE_FIELD_NUMBER: _builtins.int
     IS_INTERNAL_FIELD_NUMBER: _builtins.int
     ARGUMENTS_JSON_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     virtual_host: _builtins.str
     name: _builtins.str
     type: _builtins.str
@@ -46,6 +119,10 @@ class ExchangeEntry(_message.Message):
     is_internal: _builtins.bool
     """Only other exchanges can publish to it."""
     arguments_json: _builtins.str
+    @_builtins.property
+    def policy(self) -> Global___AppliedPolicy:
+        """Set by the cluster, and ignored in a declaration."""
+
     def __init__(
         self,
         *,
@@ -56,10 +133,11 @@ class ExchangeEntry(_message.Message):
         is_auto_delete: _builtins.bool = ...,
         is_internal: _builtins.bool = ...,
         arguments_json: _builtins.str = ...,
+        policy: Global___AppliedPolicy | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments_json", b"arguments_json", "is_auto_delete", b"is_auto_delete", "is_durable", b"is_durable", "is_internal", b"is_internal", "name", b"name", "type", b"type", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments_json", b"arguments_json", "is_auto_delete", b"is_auto_delete", "is_durable", b"is_durable", "is_internal", b"is_internal", "name", b"name", "policy", b"policy", "type", b"type", "virtual_host", b"virtual_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -95,7 +173,7 @@ Global___QueueOwner: _TypeAlias = QueueOwner  # noqa: Y015
 
 @_typing.final
 class QueueEntryOptions(_message.Message):
-    """A queue's validated arguments. An absent field means no limit, or that the feature is off."""
+    """A queue's settings in effect. An absent field means no limit, or that the feature is off."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -109,6 +187,7 @@ class QueueEntryOptions(_message.Message):
     PRIORITY_MAX_FIELD_NUMBER: _builtins.int
     IS_SINGLE_ACTIVE_CONSUMER_FIELD_NUMBER: _builtins.int
     DELIVERY_LIMIT_FIELD_NUMBER: _builtins.int
+    CONSUMER_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     message_ttl_ms: _builtins.int
     expires_ms: _builtins.int
     dead_letter_exchange: _builtins.str
@@ -120,6 +199,7 @@ class QueueEntryOptions(_message.Message):
     priority_max: _builtins.int
     is_single_active_consumer: _builtins.bool
     delivery_limit: _builtins.int
+    consumer_timeout_ms: _builtins.int
     def __init__(
         self,
         *,
@@ -133,11 +213,14 @@ class QueueEntryOptions(_message.Message):
         priority_max: _builtins.int = ...,
         is_single_active_consumer: _builtins.bool = ...,
         delivery_limit: _builtins.int | None = ...,
+        consumer_timeout_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_dead_letter_exchange", b"_dead_letter_exchange", "_dead_letter_routing_key", b"_dead_letter_routing_key", "_delivery_limit", b"_delivery_limit", "_expires_ms", b"_expires_ms", "_length_max", b"_length_max", "_message_ttl_ms", b"_message_ttl_ms", "_size_bytes_max", b"_size_bytes_max", "dead_letter_exchange", b"dead_letter_exchange", "dead_letter_routing_key", b"dead_letter_routing_key", "delivery_limit", b"delivery_limit", "expires_ms", b"expires_ms", "length_max", b"length_max", "message_ttl_ms", b"message_ttl_ms", "size_bytes_max", b"size_bytes_max"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_consumer_timeout_ms", b"_consumer_timeout_ms", "_dead_letter_exchange", b"_dead_letter_exchange", "_dead_letter_routing_key", b"_dead_letter_routing_key", "_delivery_limit", b"_delivery_limit", "_expires_ms", b"_expires_ms", "_length_max", b"_length_max", "_message_ttl_ms", b"_message_ttl_ms", "_size_bytes_max", b"_size_bytes_max", "consumer_timeout_ms", b"consumer_timeout_ms", "dead_letter_exchange", b"dead_letter_exchange", "dead_letter_routing_key", b"dead_letter_routing_key", "delivery_limit", b"delivery_limit", "expires_ms", b"expires_ms", "length_max", b"length_max", "message_ttl_ms", b"message_ttl_ms", "size_bytes_max", b"size_bytes_max"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dead_letter_exchange", b"_dead_letter_exchange", "_dead_letter_routing_key", b"_dead_letter_routing_key", "_delivery_limit", b"_delivery_limit", "_expires_ms", b"_expires_ms", "_length_max", b"_length_max", "_message_ttl_ms", b"_message_ttl_ms", "_size_bytes_max", b"_size_bytes_max", "dead_letter_exchange", b"dead_letter_exchange", "dead_letter_routing_key", b"dead_letter_routing_key", "delivery_limit", b"delivery_limit", "expires_ms", b"expires_ms", "is_single_active_consumer", b"is_single_active_consumer", "length_max", b"length_max", "message_ttl_ms", b"message_ttl_ms", "overflow", b"overflow", "priority_max", b"priority_max", "size_bytes_max", b"size_bytes_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_consumer_timeout_ms", b"_consumer_timeout_ms", "_dead_letter_exchange", b"_dead_letter_exchange", "_dead_letter_routing_key", b"_dead_letter_routing_key", "_delivery_limit", b"_delivery_limit", "_expires_ms", b"_expires_ms", "_length_max", b"_length_max", "_message_ttl_ms", b"_message_ttl_ms", "_size_bytes_max", b"_size_bytes_max", "consumer_timeout_ms", b"consumer_timeout_ms", "dead_letter_exchange", b"dead_letter_exchange", "dead_letter_routing_key", b"dead_letter_routing_key", "delivery_limit", b"delivery_limit", "expires_ms", b"expires_ms", "is_single_active_consumer", b"is_single_active_consumer", "length_max", b"length_max", "message_ttl_ms", b"message_ttl_ms", "overflow", b"overflow", "priority_max", b"priority_max", "size_bytes_max", b"size_bytes_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__consumer_timeout_ms: _TypeAlias = _typing.Literal["consumer_timeout_ms"]  # noqa: Y015
+    _WhichOneofArgType__consumer_timeout_ms: _TypeAlias = _typing.Literal["_consumer_timeout_ms", b"_consumer_timeout_ms"]  # noqa: Y015
     _WhichOneofReturnType__dead_letter_exchange: _TypeAlias = _typing.Literal["dead_letter_exchange"]  # noqa: Y015
     _WhichOneofArgType__dead_letter_exchange: _TypeAlias = _typing.Literal["_dead_letter_exchange", b"_dead_letter_exchange"]  # noqa: Y015
     _WhichOneofReturnType__dead_letter_routing_key: _TypeAlias = _typing.Literal["dead_letter_routing_key"]  # noqa: Y015
@@ -152,6 +235,8 @@ class QueueEntryOptions(_message.Message):
     _WhichOneofArgType__message_ttl_ms: _TypeAlias = _typing.Literal["_message_ttl_ms", b"_message_ttl_ms"]  # noqa: Y015
     _WhichOneofReturnType__size_bytes_max: _TypeAlias = _typing.Literal["size_bytes_max"]  # noqa: Y015
     _WhichOneofArgType__size_bytes_max: _TypeAlias = _typing.Literal["_size_bytes_max", b"_size_bytes_max"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__consumer_timeout_ms) -> _WhichOneofReturnType__consumer_timeout_ms | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__dead_letter_exchange) -> _WhichOneofReturnType__dead_letter_exchange | None: ...
     @_typing.overload
@@ -184,6 +269,7 @@ class QueueEntry(_message.Message):
     OPTIONS_FIELD_NUMBER: _builtins.int
     ID_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     virtual_host: _builtins.str
     name: _builtins.str
     is_durable: _builtins.bool
@@ -202,6 +288,8 @@ class QueueEntry(_message.Message):
     def options(self) -> Global___QueueEntryOptions:
         """The cluster sets the remaining fields, and ignores them in a declaration."""
 
+    @_builtins.property
+    def policy(self) -> Global___AppliedPolicy: ...
     def __init__(
         self,
         *,
@@ -214,10 +302,11 @@ class QueueEntry(_message.Message):
         options: Global___QueueEntryOptions | None = ...,
         id: _builtins.int = ...,
         topic_id: _builtins.bytes = ...,
+        policy: Global___AppliedPolicy | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options", "owner", b"owner"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options", "owner", b"owner", "policy", b"policy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments_json", b"arguments_json", "id", b"id", "is_auto_delete", b"is_auto_delete", "is_durable", b"is_durable", "name", b"name", "options", b"options", "owner", b"owner", "topic_id", b"topic_id", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments_json", b"arguments_json", "id", b"id", "is_auto_delete", b"is_auto_delete", "is_durable", b"is_durable", "name", b"name", "options", b"options", "owner", b"owner", "policy", b"policy", "topic_id", b"topic_id", "virtual_host", b"virtual_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -270,6 +359,7 @@ class RoutingDefinitions(_message.Message):
     EXCHANGES_FIELD_NUMBER: _builtins.int
     QUEUES_FIELD_NUMBER: _builtins.int
     BINDINGS_FIELD_NUMBER: _builtins.int
+    POLICIES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def virtual_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -278,6 +368,8 @@ class RoutingDefinitions(_message.Message):
     def queues(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueEntry]: ...
     @_builtins.property
     def bindings(self) -> _containers.RepeatedCompositeFieldContainer[Global___BindingEntry]: ...
+    @_builtins.property
+    def policies(self) -> _containers.RepeatedCompositeFieldContainer[Global___PolicyEntry]: ...
     def __init__(
         self,
         *,
@@ -285,10 +377,11 @@ class RoutingDefinitions(_message.Message):
         exchanges: _abc.Iterable[Global___ExchangeEntry] | None = ...,
         queues: _abc.Iterable[Global___QueueEntry] | None = ...,
         bindings: _abc.Iterable[Global___BindingEntry] | None = ...,
+        policies: _abc.Iterable[Global___PolicyEntry] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bindings", b"bindings", "exchanges", b"exchanges", "queues", b"queues", "virtual_hosts", b"virtual_hosts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bindings", b"bindings", "exchanges", b"exchanges", "policies", b"policies", "queues", b"queues", "virtual_hosts", b"virtual_hosts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
