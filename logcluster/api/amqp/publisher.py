@@ -91,7 +91,7 @@ class Publisher:
             if (address := self._reply_address()) is None:
                 raise precondition_failed(f"fast reply consumer does not exist; consume from '{REPLY_QUEUE}' first")
             publication.set_reply_to(address)
-        queues = context.session.route(exchange, publication.routing_keys, publication.headers)
+        queues = context.session.route(exchange, publication.routing_keys, publication.headers, publication.properties)
         if self.is_transactional:
             self._keep(incoming, publication, queues)
             return None
@@ -238,7 +238,9 @@ class Publisher:
         self._pool.add(self._user, -memory_bytes)  # first, because an exclusive queue needs the same pool
         publication.restart_expiration(stamp_ms(self._context.listener.clock))
         if any(map(session.is_deleted, queues)):
-            current = session.route(incoming.exchange, publication.routing_keys, publication.headers)
+            current = session.route(
+                incoming.exchange, publication.routing_keys, publication.headers, publication.properties
+            )
             queues = list({one.name: one for one in (*queues, *current) if not session.is_deleted(one)}.values())
         return self._append(incoming, publication.message, queues)
 

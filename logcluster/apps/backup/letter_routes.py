@@ -11,7 +11,7 @@ from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.view import RoutingView
 from logcluster.model.errors import BackupRefused, UnsupportedVersion
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue
+from logcluster.model.routing.entries import CONSISTENT_HASH, Binding, Definitions, Exchange, NamedQueue
 
 
 async def check_letter_routes(
@@ -62,8 +62,8 @@ class LetterRoutes:
     """Where dead letters can go by the union of some definitions. The last version of an exchange counts."""
 
     def __init__(self, *definitions: Definitions) -> None:
-        self._with_key = _PossibleRoutes(definitions, ("headers",))
-        self._without_key = _PossibleRoutes(definitions, ("headers", "direct", "topic"))
+        self._with_key = _PossibleRoutes(definitions, ("headers", CONSISTENT_HASH))
+        self._without_key = _PossibleRoutes(definitions, ("headers", CONSISTENT_HASH, "direct", "topic"))
 
     def receivers(self, queue: NamedQueue) -> list[str]:
         """The topics of the queues that a queue's dead letters can reach."""

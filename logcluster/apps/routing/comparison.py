@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, ends_of, entries_of, key_of
 from logcluster.core.catalog import validation
-from logcluster.core.catalog.equivalence import check_same_exchange, check_same_queue
+from logcluster.core.catalog.equivalence import check_same_queue, check_same_routing
 from logcluster.model.errors import LogClusterError, PreconditionFailed, ReservedName
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
@@ -65,7 +65,7 @@ def compare(
 
 def _check_same(wanted: CatalogEntry, current: CatalogEntry) -> None:
     if isinstance(wanted, Exchange) and isinstance(current, Exchange):
-        check_same_exchange(wanted, current)
+        check_same_routing(wanted, current)
     elif isinstance(wanted, NamedQueue) and isinstance(current, NamedQueue):
         check_same_queue(wanted, current)
 
@@ -75,5 +75,5 @@ def _check_ends(binding: Binding, known: Mapping[EntryKey, CatalogEntry], *, is_
         found = known.get(end) or predeclared(end)
         if found is None and not is_partial:
             raise PreconditionFailed(f"{end.kind} {end.name!r} is neither in the file nor in the cluster")
-        if isinstance(found, Exchange) and found.name == binding.source and found.type == "headers":
-            validation.check_match_mode(binding)
+        if isinstance(found, Exchange) and found.name == binding.source:
+            validation.check_binding_to(found, binding)

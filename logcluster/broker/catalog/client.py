@@ -24,7 +24,7 @@ from logcluster.core.catalog.equivalence import check_access, check_same_exchang
 from logcluster.core.catalog.leases import LEASE_MS
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
 from logcluster.core.catalog.rules import CATALOG_LIMIT
-from logcluster.core.metadata.feature_levels import CATALOG_CREATORS_LEVEL, CATALOG_LEVEL
+from logcluster.core.metadata.feature_levels import CATALOG_CREATORS_LEVEL, CATALOG_LEVEL, PLUGIN_EXCHANGES_LEVEL
 from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, RequestTimedOut
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, Exchange, NamedQueue, Owner
@@ -145,6 +145,8 @@ class CatalogClient:
         elif isinstance(stored := self._settled(exchange), Exchange):
             check_same_exchange(exchange, stored)
         else:
+            if exchange.type.startswith("x-"):
+                self._metadata.image.check_feature_level(PLUGIN_EXCHANGES_LEVEL, f"exchanges of type {exchange.type}")
             await self._change(Change(declare_exchange=entries.exchange_to_proto(exchange), author=exchange.author))
 
     async def delete_exchange(self, virtual_host: str, name: str, *, if_unused: bool = False) -> None:

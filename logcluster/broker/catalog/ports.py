@@ -48,9 +48,14 @@ class CatalogView(Protocol):
         """Route by this guard. Call it again whenever the guard's decisions may have changed."""
 
     def route(
-        self, exchange: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table], publisher: str = ""
+        self,
+        exchange: Exchange,
+        routing_keys: Sequence[str],
+        headers: Callable[[], Table],
+        publisher: str = "",
+        properties: Callable[[], Table] = dict,
     ) -> Sequence[NamedQueue]:
-        """Return each queue that a message reaches, once. `headers` is called only for a headers exchange."""
+        """Return each queue that a message reaches, once. The callables are used only if an exchange needs them."""
 
 
 class QueueWatcher(Protocol):

@@ -57,6 +57,9 @@ class Letter(Protocol):
     def headers(self) -> Table:
         """Return the headers that a headers exchange matches."""
 
+    def properties(self) -> Table:
+        """Return the properties that an exchange can route by."""
+
     def may_reach(self, queue_name: str, /) -> bool:
         """Whether the letter may enter a queue, which it may not if that closes a cycle without a rejection."""
 
@@ -234,7 +237,7 @@ class DeadLetterRouter:
             return message, []
         try:
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
-            routed = view.route(exchange, letter.routing_keys, letter.headers, publisher)
+            routed = view.route(exchange, letter.routing_keys, letter.headers, publisher, letter.properties)
         except _DENIALS:
             raise
         except (ValueError, LogClusterError):

@@ -341,7 +341,13 @@ class RoutingSession:
                 f"user_id property set to '{user_id}' but authenticated user was '{user_name}'", hint=""
             )
 
-    def route(self, exchange: str, routing_keys: Sequence[str], headers: Callable[[], Table]) -> Sequence[NamedQueue]:
+    def route(
+        self,
+        exchange: str,
+        routing_keys: Sequence[str],
+        headers: Callable[[], Table],
+        properties: Callable[[], Table] = dict,
+    ) -> Sequence[NamedQueue]:
         """Authorize a publication and return its queues.
 
         It requires the write permission on the exchange, or on each queue if that is the default exchange. A reply
@@ -359,7 +365,7 @@ class RoutingSession:
                 raise ReservedName(
                     f"cannot publish to internal exchange '{exchange}' in vhost '{self.virtual_host}'", hint=""
                 )
-            return view.route(found, routing_keys, headers, self.caller.principal) or self._unroutable()
+            return view.route(found, routing_keys, headers, self.caller.principal, properties) or self._unroutable()
         queues = []
         for key in routing_keys if len(routing_keys) == 1 else dict.fromkeys(routing_keys):
             if key.startswith(_REPLY_PREFIX):

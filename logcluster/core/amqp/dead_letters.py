@@ -38,6 +38,10 @@ class DeadLetter:
         """Decode the application's headers."""
         return fields.headers_of(self._properties)
 
+    def properties(self) -> Table:
+        """Return the properties that an exchange can route by."""
+        return fields.hashable_of(self._properties)
+
     def may_reach(self, queue_name: str) -> bool:
         """Return False if that queue would complete a cycle without a rejection."""
         return _hashed(queue_name) not in self._path

@@ -81,6 +81,10 @@ class Publication:
         """Decode the application's headers."""
         return fields.headers_of(self._properties)
 
+    def properties(self) -> Table:
+        """Return the properties that an exchange can route by."""
+        return fields.hashable_of(self._properties)
+
     def restart_expiration(self, now_ms: int) -> None:
         """Count the `expiration` property from this time."""
         if (text := string_of(self._properties, fields.EXPIRATION)) is not None:

@@ -17,8 +17,10 @@ CONTENT_TYPE: Final = 1 << 15
 HEADERS: Final = 1 << 13
 DELIVERY_MODE: Final = 1 << 12
 PRIORITY: Final = 1 << 11
+CORRELATION_ID: Final = 1 << 10
 REPLY_TO: Final = 1 << 9
 EXPIRATION: Final = 1 << 8
+MESSAGE_ID: Final = 1 << 7
 TIMESTAMP: Final = 1 << 6
 USER_ID: Final = 1 << 4
 
@@ -72,6 +74,15 @@ def headers_of(properties: Properties) -> dict[str, FieldValue]:
     """Decode the application's headers."""
     table = properties.get(HEADERS)
     return {} if table is None else decode_table(table)[0]
+
+
+def hashable_of(properties: Properties) -> dict[str, FieldValue]:
+    """Return the properties that a consistent-hash exchange can route by."""
+    return {
+        "correlation_id": string_of(properties, CORRELATION_ID),
+        "message_id": string_of(properties, MESSAGE_ID),
+        "timestamp": properties.get(TIMESTAMP),
+    }
 
 
 def raw_headers_of(properties: Properties) -> dict[bytes, bytes]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, describe
+from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, HASH_HEADER, HASH_PROPERTY, describe
 from logcluster.model.errors import PreconditionFailed, QueueLocked
 from logcluster.model.routing.entries import Exchange, FieldValue, NamedQueue, Owner
 
@@ -30,6 +30,13 @@ def check_same_exchange(received: Exchange, current: Exchange) -> None:
     _check_property(current, "auto_delete", received.is_auto_delete, current.is_auto_delete)
     _check_property(current, "internal", received.is_internal, current.is_internal)
     _check_argument(received, current, ALTERNATE_EXCHANGE)
+
+
+def check_same_routing(received: Exchange, current: Exchange) -> None:
+    """As `check_same_exchange`, but also compare the arguments that RabbitMQ ignores in a repeated declaration."""
+    check_same_exchange(received, current)
+    for key in (HASH_HEADER, HASH_PROPERTY) if current.type.startswith("x-") else ():
+        _check_argument(received, current, key)
 
 
 def check_same_queue(received: NamedQueue, current: NamedQueue) -> None:

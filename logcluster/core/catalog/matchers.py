@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+from math import log
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
-from logcluster.model.routing.entries import Binding, ExchangeType, FieldValue, Table
+from logcluster.core.catalog.validation import HASH_HEADER, HASH_PROPERTY, weight_of
+from logcluster.model.routing.entries import Binding, Exchange, ExchangeType, FieldValue, Table
+from logcluster.model.routing.table_json import table_to_json
+
+_HASH_MASK: Final = 2**64 - 1
+_HASH_RANGE: Final = 2.0**64
 
 Bindings: TypeAlias = dict[bytes, Binding]
 """Bindings by their keys in the catalog."""
@@ -189,9 +196,58 @@ def _comparable(value: FieldValue) -> FieldValue:
     return value.encode("utf-8", "surrogatepass") if isinstance(value, str) else value
 
 
+class HashMatcher:
+    """Ranks the bindings for the first routing key by weighted rendezvous hashing. The best usable one is taken.
+
+    A score depends only on the key, the destination and its weight. Brokers therefore agree whatever the order of the
+    bindings, and a change moves keys only to or from its own destination. The formula must never change.
+    """
+
+    __slots__ = ("_candidates",)
+
+    def __init__(self) -> None:
+        self._candidates: dict[bytes, tuple[int, int, Binding]] = {}
+
+    def add(self, key: bytes, binding: Binding) -> None:
+        # While a view applies a snapshot, it may have the bindings of an earlier exchange of another type.
+        weight = weight_of(binding) or 1
+        self._candidates[key] = _hash(f"{binding.destination_type} {binding.destination}") | 1, weight, binding
+
+    def remove(self, key: bytes, binding: Binding) -> None:
+        del self._candidates[key]
+
+    def match(self, routing_keys: Sequence[str], headers: Callable[[], Table]) -> Iterator[Binding]:
+        point = _hash(routing_keys[0]) | 1
+        scores = [
+            (log((point * factor & _HASH_MASK) / _HASH_RANGE) / weight, key)
+            for key, (factor, weight, _) in self._candidates.items()
+        ]
+        yield self._candidates[max(scores)[1]][2]
+        for _, key in sorted(scores, reverse=True)[1:]:
+            yield self._candidates[key][2]
+
+
+def _hash(text: str) -> int:
+    return int.from_bytes(blake2b(text.encode("utf-8", "surrogatepass"), digest_size=8).digest())
+
+
+def hashed_text(exchange: Exchange, headers: Callable[[], Table], properties: Callable[[], Table]) -> str | None:
+    """Return what a consistent-hash exchange hashes instead of the routing key, if anything."""
+    if (name := exchange.arguments.get(HASH_HEADER)) is not None:
+        value = headers().get(str(name))
+    elif (name := exchange.arguments.get(HASH_PROPERTY)) is not None:
+        value = properties().get(str(name))
+    else:
+        return None
+    if isinstance(value, bytes):
+        return value.decode(errors="surrogateescape")
+    return table_to_json({"": value}) if isinstance(value, list | dict) else str(value)
+
+
 MATCHERS: Final[Mapping[ExchangeType, Callable[[], Matcher]]] = {
     "direct": DirectMatcher,
     "fanout": FanoutMatcher,
     "topic": TopicMatcher,
     "headers": HeadersMatcher,
+    "x-consistent-hash": HashMatcher,
 }

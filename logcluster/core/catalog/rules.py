@@ -149,8 +149,7 @@ class CatalogRules:
             if queue is None or is_pending(queue):
                 raise QueueNotFound(f"no {describe_name('queue', host, binding.destination)}", hint=_DECLARE_HINT)
             check_access(queue, owner)
-        if source.type == "headers":
-            validation.check_match_mode(binding)
+        validation.check_binding_to(source, binding)
         if key_of(binding) not in self.state.entries:
             self._add(binding, user)
 

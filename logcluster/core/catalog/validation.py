@@ -9,6 +9,7 @@ from typing import Final, cast, get_args
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.model.errors import PreconditionFailed, ReservedName
 from logcluster.model.routing.entries import (
+    CONSISTENT_HASH,
     DEFAULT_EXCHANGE,
     NO_OPTIONS,
     RESERVED_PREFIX,
@@ -32,6 +33,8 @@ DURATION_MS_MAX: Final = 315_360_000_000
 INT64_MAX: Final = 2**63 - 1
 
 ALTERNATE_EXCHANGE: Final = "alternate-exchange"
+HASH_HEADER: Final = "hash-header"
+HASH_PROPERTY: Final = "hash-property"
 UNDEFINED_QUEUE_TYPE: Final = "undefined"
 """Appears in definitions that RabbitMQ exports, and means classic."""
 MATCH_MODES: Final = ("all", "any", "all-with-x", "any-with-x")
@@ -99,7 +102,12 @@ def check_exchange(exchange: Exchange) -> None:
         raise ReservedName(f"exchange name '{exchange.name}' contains reserved prefix '{RESERVED_PREFIX}*'")
     if exchange.type not in get_args(ExchangeType):
         raise PreconditionFailed(f"unknown exchange type {exchange.type!r}", hint=_HINT)
-    _Arguments(exchange).name(ALTERNATE_EXCHANGE)
+    arguments = _Arguments(exchange)
+    arguments.name(ALTERNATE_EXCHANGE)
+    if exchange.type == CONSISTENT_HASH:
+        hashed_property = arguments.choice(HASH_PROPERTY, ("correlation_id", "message_id", "timestamp"))
+        if arguments.name(HASH_HEADER) is not None and hashed_property is not None:
+            raise arguments.invalid(HASH_HEADER, f"it cannot be combined with {HASH_PROPERTY}")
 
 
 def check_binding(binding: Binding) -> None:
@@ -112,10 +120,21 @@ def check_binding(binding: Binding) -> None:
     _check_table(binding.arguments)
 
 
-def check_match_mode(binding: Binding) -> None:
-    """Check a binding to a headers exchange."""
+def weight_of(binding: Binding) -> int:
+    """Return the weight of a binding to a consistent-hash exchange, or 0 if it is invalid."""
+    digits = binding.routing_key.removeprefix("+")
+    return int(digits) if digits.isascii() and digits.isdigit() else 0
+
+
+def check_binding_to(source: Exchange, binding: Binding) -> None:
+    """Check what the type of an exchange requires of its bindings."""
+    if source.type == CONSISTENT_HASH and not weight_of(binding):
+        raise PreconditionFailed(
+            f"the binding key must be an integer greater than 0, not {binding.routing_key!r}",
+            hint="the key is the binding's weight in a consistent-hash exchange; use 1 for equal shares",
+        )
     mode = binding.arguments.get("x-match", "all")
-    if mode not in MATCH_MODES:
+    if source.type == "headers" and mode not in MATCH_MODES:
         raise PreconditionFailed(f"invalid x-match value {mode!r}; expected {', '.join(MATCH_MODES)}", hint=_HINT)
 
 

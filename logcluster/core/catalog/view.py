@@ -7,12 +7,20 @@ from functools import lru_cache
 from typing import Final, Protocol, TypeAlias
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
-from logcluster.core.catalog.matchers import MATCHERS, Bindings, Matcher
+from logcluster.core.catalog.matchers import MATCHERS, Bindings, HashMatcher, Matcher, hashed_text
 from logcluster.core.catalog.records import Entry, VirtualHost, is_pending
 from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, PREDECLARED, predeclared
 from logcluster.model.cloud.queues import CloudQueue
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, Definitions, Exchange, NamedQueue, Table
+from logcluster.model.routing.entries import (
+    CONSISTENT_HASH,
+    DEFAULT_VIRTUAL_HOST,
+    Binding,
+    Definitions,
+    Exchange,
+    NamedQueue,
+    Table,
+)
 
 ROUTE_CACHE_SIZE_BYTES_MAX: Final = 4 << 20
 _CACHED_ROUTE_SIZE_BYTES: Final = 250
@@ -104,18 +112,23 @@ class RoutingView:
     # -- routing -------------------------------------------------------------------------------------------------
 
     def route(
-        self, exchange: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table], publisher: str = ""
+        self,
+        exchange: Exchange,
+        routing_keys: Sequence[str],
+        headers: Callable[[], Table],
+        publisher: str = "",
+        properties: Callable[[], Table] = dict,
     ) -> Sequence[NamedQueue]:
-        """Return each queue that a message reaches, once. `headers` is called only for a headers exchange."""
+        """Return each queue that a message reaches, once. The callables are used only if an exchange needs them."""
         if len(routing_keys) != 1:
-            return self._walk(exchange, routing_keys, headers, publisher)[0]
+            return self._walk(exchange, routing_keys, headers, publisher, properties)[0]
         if not exchange.name:
             queue = self._queues.get((exchange.virtual_host, routing_keys[0]))
             return () if queue is None else (queue,)
         key = (exchange.virtual_host, exchange.name, routing_keys[0])
         queues = self._routes.get(key)
         if queues is None:
-            queues, depends_on_headers = self._walk(exchange, routing_keys, headers, publisher)
+            queues, depends_on_headers = self._walk(exchange, routing_keys, headers, publisher, properties)
             if not depends_on_headers:
                 size_bytes = _CACHED_ROUTE_SIZE_BYTES + sum(map(len, key)) + 8 * len(queues)
                 if self._routes_size_bytes + size_bytes > ROUTE_CACHE_SIZE_BYTES_MAX:
@@ -125,7 +138,12 @@ class RoutingView:
         return queues
 
     def _walk(
-        self, first: Exchange, routing_keys: Sequence[str], headers: Callable[[], Table], publisher: str
+        self,
+        first: Exchange,
+        routing_keys: Sequence[str],
+        headers: Callable[[], Table],
+        publisher: str,
+        properties: Callable[[], Table],
     ) -> tuple[tuple[NamedQueue, ...], bool]:
         """Visit each reachable exchange once. Return the queues, and whether more than the keys mattered."""
         host, depends_on_headers = first.virtual_host, False
@@ -140,22 +158,19 @@ class RoutingView:
             if not name:
                 queues.update((key, queue) for key in routing_keys if (queue := self._queues.get((host, key))))
                 continue
-            following: list[str] = []
-            is_routed = False
-            if (matcher := self._matchers.get((host, name))) is not None:
-                depends_on_headers = depends_on_headers or exchange.type == "headers"
-                for binding in matcher.match(routing_keys, headers):
-                    if binding.author and not self._follows(binding, publisher, denied):
-                        continue
-                    destination = self._destination(binding)
-                    is_routed = is_routed or destination is not None
-                    if isinstance(destination, NamedQueue):
-                        queues[destination.name] = destination
-                    elif destination is not None:
-                        following.append(destination.name)
+            keys, following = routing_keys, []
+            depends_on_headers = depends_on_headers or exchange.type == "headers"
+            if exchange.type == CONSISTENT_HASH and (text := hashed_text(exchange, headers, properties)) is not None:
+                keys, depends_on_headers = [text], True
+            destinations = self._destinations(exchange, keys, headers, publisher, denied)
+            for destination in destinations:
+                if isinstance(destination, NamedQueue):
+                    queues[destination.name] = destination
+                else:
+                    following.append(destination.name)
             # As in RabbitMQ, the default exchange is no alternate.
             if (
-                not is_routed
+                not destinations
                 and (alternate := exchange.arguments.get(ALTERNATE_EXCHANGE))
                 and self._follows(exchange, publisher, denied)
             ):
@@ -165,6 +180,24 @@ class RoutingView:
                     seen.add(other)
                     names.append(other)
         return tuple(queues.values()), depends_on_headers or bool(denied)
+
+    def _destinations(
+        self,
+        exchange: Exchange,
+        keys: Sequence[str],
+        headers: Callable[[], Table],
+        publisher: str,
+        denied: list[Binding | Exchange],
+    ) -> list[NamedQueue | Exchange]:
+        matcher, found = self._matchers.get((exchange.virtual_host, exchange.name)), []
+        for binding in () if matcher is None else matcher.match(keys, headers):
+            if binding.author and not self._follows(binding, publisher, denied):
+                continue
+            if (destination := self._destination(binding)) is not None:
+                found.append(destination)
+                if type(matcher) is HashMatcher:
+                    break
+        return found
 
     def _follows(self, link: Binding | Exchange, publisher: str, denied: list[Binding | Exchange]) -> bool:
         if self._guard is None or id(link) in self._allowed_links:

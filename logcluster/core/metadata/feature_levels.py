@@ -79,6 +79,8 @@ CATALOG_LEVEL: Final = 3
 """From here on every broker can coordinate and follow the catalog of exchanges and named queues."""
 CATALOG_CREATORS_LEVEL: Final = 4
 """From here on the catalog stores which user is charged for each entry; older coordinators would drop that."""
+PLUGIN_EXCHANGES_LEVEL: Final = 4
+"""From here on the catalog may have exchanges whose type starts with `x-`; older brokers cannot read them."""
 ACCESS_KEYS_LEVEL: Final = 3
 """From here on a user may have access keys; older nodes would drop them."""
 MQTT_ACLS_LEVEL: Final = 3

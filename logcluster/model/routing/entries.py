@@ -20,11 +20,13 @@ FieldValue: TypeAlias = (
 Table: TypeAlias = Mapping[str, FieldValue]
 """The arguments of an entry, or the headers of a message."""
 
-ExchangeType: TypeAlias = Literal["direct", "fanout", "topic", "headers"]
+ExchangeType: TypeAlias = Literal["direct", "fanout", "topic", "headers", "x-consistent-hash"]
 Overflow: TypeAlias = Literal["drop-head", "reject-publish", "reject-publish-dlx"]
 PolicyTarget: TypeAlias = Literal[
     "all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges", "virtual_host"
 ]
+
+CONSISTENT_HASH: Final = "x-consistent-hash"
 
 DEFAULT_VIRTUAL_HOST: Final = "/"
 DEFAULT_EXCHANGE: Final = ""
@@ -110,7 +112,7 @@ class Exchange:
     name: str
     """The name, which is unique among the exchanges of the virtual host."""
     type: ExchangeType = "direct"
-    """How messages are matched: `direct`, `fanout`, `topic` or `headers`."""
+    """How messages are matched: `direct`, `fanout`, `topic`, `headers` or `x-consistent-hash`."""
     is_durable: bool = True
     """AMQP's `durable` flag. A declaration must repeat it."""
     is_auto_delete: bool = False

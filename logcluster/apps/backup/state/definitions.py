@@ -24,7 +24,7 @@ from logcluster.apps.routing.entries import (
 )
 from logcluster.apps.routing.requests import declare, in_order
 from logcluster.client.admin.routing import RoutingAdmin
-from logcluster.core.catalog.equivalence import check_same_exchange
+from logcluster.core.catalog.equivalence import check_same_routing
 from logcluster.model.errors import (
     BackupDamaged,
     ExchangeNotFound,
@@ -118,7 +118,7 @@ async def delete_outdated_exchanges(routing: RoutingAdmin, definitions: Definiti
     shared = upstream_of(present, set(map(key_of, present.queues)) - set(map(key_of, definitions.queues)))
     for exchange in present.exchanges:
         try:
-            check_same_exchange(wanted.get(key_of(exchange), exchange), exchange)
+            check_same_routing(wanted.get(key_of(exchange), exchange), exchange)
         except PreconditionFailed:
             if key_of(exchange) not in shared and not present.is_partial:
                 await routing.delete_exchange(exchange.name, virtual_host=exchange.virtual_host)

@@ -1,0 +1,48 @@
+"""The hidden queue of a delayed-message exchange.
+
+Messages wait as scheduled records of its topic. When one arrives there, it expires at once, and is routed through the
+exchange like a dead letter.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from logcluster.model.routing.entries import RESOURCE_PREFIXES, Exchange, NamedQueue, QueueOptions, resource_name
+
+HOLDING_SUFFIX: Final = ".amq.delayed"
+
+
+def is_holding(queue_name: str) -> bool:
+    """Whether this is the name of a holding queue."""
+    return queue_name.endswith(HOLDING_SUFFIX)
+
+
+def is_holding_topic(topic: str) -> bool:
+    """Whether this is the name of a holding queue's topic or group."""
+    return topic.endswith(HOLDING_SUFFIX) and topic.startswith(RESOURCE_PREFIXES)
+
+
+def holding_topic(exchange: Exchange) -> str:
+    """Return the topic for which the messages of a delayed-message exchange are scheduled."""
+    return resource_name(exchange.virtual_host, exchange.name) + HOLDING_SUFFIX
+
+
+def holding_name(exchange: Exchange) -> str:
+    """Return the name of an exchange's holding queue."""
+    return holding_topic(exchange).partition(".")[2]
+
+
+def holding_queue(exchange: Exchange) -> NamedQueue:
+    """Return the declaration of an exchange's holding queue."""
+    return NamedQueue(
+        virtual_host=exchange.virtual_host,
+        name=holding_name(exchange),
+        arguments={"x-message-ttl": 0, "x-dead-letter-exchange": exchange.name},
+        options=QueueOptions(message_ttl_ms=0, dead_letter_exchange=exchange.name),
+    )
+
+
+def governing_resource(topic: str) -> str:
+    """Return the name whose ACLs apply to a topic or group. For a holding queue, that is its exchange."""
+    return topic.removesuffix(HOLDING_SUFFIX) if is_holding_topic(topic) else topic
