@@ -6,14 +6,13 @@ import socket
 import time
 import zlib
 from collections.abc import Callable
-from functools import cache
 from random import Random
 from typing import Any, NamedTuple
 from uuid import UUID
 
 import pytest
+from support.kafka_library import library_class
 
-from logcluster.api.kafka.codec.messages import _message_class
 from logcluster.model.errors import LogClusterError
 from logcluster.record.batch import decode_records
 from logcluster.record.header import read_header
@@ -33,7 +32,7 @@ ORDERED_BY = ("name", "topic", "topic_name", "group_id", "key", "topic_id", "par
 COMPARED_IN_FAILURES = {*ORDERED_BY, "error_code", "record_errors"}
 """The other fields of a failed result have no defined value."""
 CONTROL_FLAG, APPEND_TIME_FLAG = 0x20, 0x08
-message_class = cache(_message_class)
+message_class = library_class
 
 
 class Exchange(NamedTuple):

@@ -112,19 +112,17 @@ class Filled:
         fields = {
             name: self._value(kind, name, field, version)
             for name, field in kind.fields.items()
-            if field.min_version <= version <= field.max_version and name not in ("replica_state", "assignments")
+            if version in field.versions and name not in ("replica_state", "assignments")
         }
         if "topic_id" in fields and "name" in fields and kind.__name__ == "DeleteTopicState":
             del fields["topic_id"]
         return kind(**fields)
 
     def _value(self, kind: Any, name: str, field: Any, version: int) -> Any:
-        type_name = field._json["type"]
-        is_list = type_name.startswith("[]")
-        if is_list and hasattr(kind, type_name[2:]):
-            return [self(getattr(kind, type_name[2:]), version)]
-        value = VALUES[name] if name in VALUES else self._by_type(name, type_name.removeprefix("[]"))
-        return value if value is None or not is_list else [value]
+        if field.is_array and field.data_class:
+            return [self(field.data_class, version)]
+        value = VALUES[name] if name in VALUES else self._by_type(name, field.kind)
+        return value if value is None or not field.is_array else [value]
 
     def _by_type(self, name: str, type_name: str) -> Any:
         if type_name == "uuid":

@@ -13,6 +13,7 @@ import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from kafka_support import PATIENCE_S, new_name
+from support.kafka_library import library_class
 
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.groups.admin import DELETE_GROUPS, LIST_GROUPS
@@ -140,7 +141,7 @@ def ask(cluster: SyncCluster, api: MessageApi, version: int, **fields: Any) -> l
     for address in cluster.kafka_bootstrap.split(","):
         host, _, port = address.rpartition(":")
         with socket.create_connection((host, int(port)), PATIENCE_S) as connection, connection.makefile("rb") as stream:
-            request = api.request(**fields)
+            request = library_class(api.request.__name__)(**fields)
             request.API_VERSION = version
             request.with_header(1, "tool")
             connection.sendall(request.encode(header=True, framed=True))

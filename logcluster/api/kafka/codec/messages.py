@@ -1,22 +1,10 @@
-"""Encodes all messages that carry no records, with kafka-python's message classes.
-
-The classes are generated from protocol schemas; those that the library lacks are in `descriptions/`. Only this
-module and `message_steps` use the library. A request is an object with the fields of its version in snake case,
-and defaults for all other fields. A response is built from `MessageApi.response`, whose nested types are
-attributes of the class.
-"""
+"""Serves the APIs whose messages are built from their descriptions; see `codec.structures`."""
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable
-from importlib import resources
-from types import new_class
-from typing import Any, Final
+from typing import Any
 from uuid import UUID
-
-from kafka.protocol import admin, consumer, metadata, producer, sasl
-from kafka.protocol.api_message import ApiMessage
 
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.codec.message_steps import (
@@ -25,26 +13,13 @@ from logcluster.api.kafka.codec.message_steps import (
     read_in_steps,
     write_in_steps,
 )
+from logcluster.api.kafka.codec.primitives import READ_ERRORS
+from logcluster.api.kafka.codec.structures import message_class
 from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import NEVER, Answer, Api, MessageHandler, Refusal, Request, RequestHandler, Served
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.step_runner import run_in_turns
-
-_MODULES: Final = (metadata, consumer, producer, admin, sasl)
-_DESCRIPTIONS: Final = f"{__package__}.descriptions"
-_READ_ERRORS: Final = (struct.error, ValueError, IndexError, KeyError, TypeError, OverflowError, MemoryError)
-"""What the library raises about bytes that are no such message."""
-
-
-def _message_class(name: str) -> Any:
-    """Made from our own description, if there is one; that may have versions which the library lacks."""
-    if resources.files(_DESCRIPTIONS).joinpath(f"{name}.json").is_file():
-        return new_class(name, (ApiMessage,), {"load_json": _DESCRIPTIONS})
-    for module in _MODULES:
-        if hasattr(module, name):
-            return getattr(module, name)
-    raise LookupError(f"kafka-python does not define {name}")
 
 
 def to_uuid(topic_id: bytes) -> UUID:
@@ -58,7 +33,7 @@ def from_uuid(topic_id: UUID | None) -> bytes:
 
 
 class MessageApi:
-    """An API whose messages the library reads and writes.
+    """An API whose messages have a description.
 
     Args:
         versions: the lowest and highest advertised version.
@@ -79,18 +54,15 @@ class MessageApi:
         code_of: Callable[[LogClusterError], int] = error_code,
     ) -> None:
         self._code_of = code_of
-        self.request = _message_class(f"{name}Request")
-        self.response = _message_class(f"{name}Response")
+        self.request = message_class(f"{name}Request")
+        self.response = message_class(f"{name}Response")
         version_min, version_max = versions
-        if version_max > self.request.max_version or version_max > self.response.max_version:
-            raise LookupError(f"kafka-python supports {name} only up to version {self.request.max_version}")
-        flexible_from = next(
-            (version for version in range(version_max + 1) if self.request.flexible_version_q(version)),
-            version_max + 1,
-        )
-        first_name, first = next(iter(self.response.fields.items()))
-        throttled_from = first.min_version if first_name == "throttle_time_ms" else NEVER
-        self.api = Api(self.request.API_KEY, name, version_min, version_max, flexible_from, served_from, throttled_from)
+        if version_max > (described_max := min(self.request.version_max, self.response.version_max)):
+            raise LookupError(f"{name} is described only up to version {described_max}")
+        flexible_from = min((*self.request.flexible_versions[:1], version_max + 1))
+        first = next(iter(self.response.fields.values()))
+        throttled_from = first.versions.start if first.name == "throttle_time_ms" else NEVER
+        self.api = Api(self.request.api_key, name, version_min, version_max, flexible_from, served_from, throttled_from)
 
     async def read(self, request: Request) -> Any:
         """The message in a request.
@@ -103,22 +75,15 @@ class MessageApi:
             if len(frame) > AT_ONCE_SIZE_BYTES_MAX:
                 steps = read_in_steps(self.request, memoryview(frame)[request.start :], version)
                 return await run_in_turns(steps, request.turns)
-            is_flexible = version >= self.api.flexible_from
-            decode = self.request._struct.compiled_decode_from(
-                version, compact=is_flexible, tagged=is_flexible, data_class=self.request
-            )
-            message, end = decode(memoryview(frame), request.start)
-        except _READ_ERRORS as error:
+            return self.request.decode(frame, version, request.start)
+        except READ_ERRORS as error:
             raise FrameError(f"malformed {self.api.name} request of version {version}: {error!r}") from error
-        if end > len(frame):
-            raise FrameError(f"malformed {self.api.name} request of version {version}: the last field is truncated")
-        return message
 
     async def write(self, answer: Any, version: int, turns: LoopBudget) -> bytes | bytearray:
         """The bytes of an answer."""
         if has_many_parts(answer):
             return await run_in_turns(write_in_steps(answer, version), turns)
-        written: bytearray = answer.encode(version=version)
+        written: bytes = answer.encode(version=version)
         return written
 
     def served(self, handler: MessageHandler) -> Served:

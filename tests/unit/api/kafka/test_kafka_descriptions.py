@@ -1,4 +1,4 @@
-"""Messages that we describe ourselves, against what Apache Kafka 4.4 and its Java client said to each other."""
+"""Messages that kafka-python lacks, against what Apache Kafka 4.4 and its Java client said to each other."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from support.kafka_library import built_in_class
 
 from logcluster.api.kafka.codec import descriptions
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -37,13 +38,15 @@ ANSWER_HEADER_SIZE_BYTES = 5
 def _again(message: Any) -> bytes:
     """Written from the fields alone, not from what was read."""
     fields = {name: getattr(message, name) for name in message.fields}
-    return bytes(type(message)(**fields).encode(version=message.API_VERSION))
+    return bytes(type(message)(**fields).encode(version=message.version))
 
 
 @pytest.mark.parametrize("frame", FRAMES, ids=lambda frame: f"{frame['api']}-{frame['v']}")
 def test_recorded_messages_are_read_and_written_byte_for_byte(frame: dict[str, Any]) -> None:
     api, version = APIS[frame["api"]], frame["v"]
-    request = api.request.decode(bytes.fromhex(frame["request"]), version=version, header=True)
+    data = bytes.fromhex(frame["request"])
+    header_size_bytes = 11 + int.from_bytes(data[8:10])  # with the client's id, and no tags
+    request = api.request.decode(data, version, header_size_bytes)
     assert bytes.fromhex(frame["request"]).endswith(_again(request))
     assert len(_again(request)) >= 20  # as much as the name of a group takes
     answer = bytes.fromhex(frame["response"])[ANSWER_HEADER_SIZE_BYTES:]
@@ -115,5 +118,7 @@ def test_unregister_broker_follows_the_protocol_guide():
 
 
 def test_every_description_is_checked() -> None:
-    described = {path.stem for path in Path(descriptions.__file__).parent.glob("*.json")}
+    described = {
+        path.stem for path in Path(descriptions.__file__).parent.glob("*.json") if not built_in_class(path.stem)
+    }
     assert described == {f"{api.api.name}{kind}" for api in APIS.values() for kind in ("Request", "Response")}

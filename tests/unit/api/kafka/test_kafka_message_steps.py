@@ -1,17 +1,21 @@
-"""Messages of many parts come out the same in steps as in one go, and never keep the event loop for long."""
+"""Messages are encoded as kafka-python encodes them, also in steps, and never keep the event loop for long."""
 
 from __future__ import annotations
 
 import contextlib
+from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import given, strategies as st
+from support.kafka_library import library_class
 
-from logcluster.api.kafka.codec import message_steps, messages
+from logcluster.api.kafka.codec import descriptions, message_steps, messages
 from logcluster.api.kafka.codec.frames import FrameError
 from logcluster.api.kafka.codec.message_steps import has_many_parts, read_in_steps, write_in_steps
 from logcluster.api.kafka.codec.messages import MessageApi
+from logcluster.api.kafka.codec.primitives import READ_ERRORS
+from logcluster.api.kafka.codec.structures import message_class
 from logcluster.api.kafka.requests import Request
 from logcluster.model.caller import NOBODY
 from logcluster.model.steps import run_all
@@ -37,11 +41,14 @@ KINDS = [
     for kind in ("request", "response")
     for version in range(first, last + 1)
 ]
+NAMES = sorted(path.stem for path in Path(descriptions.__file__).parent.glob("*.json"))
 OFFSETS = APIS["ListOffsets"]
 
 
 def _filled(field: Any, version: int, size: int) -> Any:
     """Something for a field, the deeper the less."""
+    if size == 2 and field.nullable_for_version_q(version):
+        return None
     if field.is_struct_array():
         return [_structure(field.array_of, version, size - 1) for _ in range(size)]
     if field.is_array():
@@ -60,21 +67,65 @@ def _structure(struct: Any, version: int, size: int) -> Any:
     return struct.data_class(version=version, **_fields(struct, version, size))
 
 
-@pytest.mark.parametrize(("name", "kind", "version"), KINDS)
-def test_a_message_is_the_same_in_steps(name: str, kind: str, version: int) -> None:
-    message_class = getattr(APIS[name], kind)
-    for size in (0, 3):
-        message = message_class(**_fields(message_class._struct, version, size))
-        written = bytes(message.encode(version=version))
-        assert bytes(run_all(write_in_steps(message, version))) == written
-        read = run_all(read_in_steps(message_class, memoryview(written), version))
-        assert repr(read) == repr(message_class.decode(written, version=version))
+def _plain(value: Any) -> Any:
+    if isinstance(value, list):
+        return list(map(_plain, value))
+    fields = getattr(value, "fields", None)
+    return {name: _plain(getattr(value, name)) for name in fields} if isinstance(fields, dict) else value
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_every_version_is_read_and_written_as_by_kafka_python(name: str) -> None:
+    ours, theirs = message_class(name), library_class(name)
+    for version in range(ours.version_max + 1):
+        for size in (0, 2, 3, 4):
+            written = bytes(theirs(**_fields(theirs._struct, version, size)).encode(version=version))
+            if name == "ApiVersionsResponse":  # the library reads one with an error as version 0
+                written = bytes(2) + written[2:]
+            read = ours.decode(written, version)
+            assert _plain(read) == _plain(theirs.decode(written, version=version))
+            assert run_all(read_in_steps(ours, memoryview(written), version)) == read
+            assert read.encode(version) == run_all(write_in_steps(read, version)) == written
+            if written:
+                with pytest.raises(READ_ERRORS):
+                    ours.decode(written[:-1], version)
+
+
+def test_defaults_are_those_of_kafka_python() -> None:
+    def compare(ours: Any, theirs: Any) -> None:
+        for name, field in theirs.fields.items():
+            assert getattr(ours(), name) == (None if field.is_struct() else field.default)
+            if inner := ours.fields[name].data_class:
+                compare(inner, field.data_class)
+
+    for name in NAMES:
+        compare(message_class(name), library_class(name))
+
+
+def test_the_steps_reach_every_array_of_a_request() -> None:
+    def check(structure: Any, is_reached: bool) -> None:
+        for field in structure.fields.values():
+            assert not field.is_array or (is_reached and field.tag is None), field
+            if field.data_class:
+                check(field.data_class, field.is_array)
+
+    for name in NAMES:
+        if name.endswith("Request"):
+            check(message_class(name), True)
+
+
+def test_unknown_tags_are_skipped_within_limits() -> None:
+    request = message_class("UnregisterBrokerRequest")
+    assert request.decode(bytes.fromhex("00000007 01 09 02 aaaa"), 0).broker_id == 7
+    for tags in ("01 09 02 aa", "7f" + "0900" * 127):
+        with pytest.raises(READ_ERRORS):
+            request.decode(bytes.fromhex(f"00000007 {tags}"), 0)
 
 
 @given(st.sampled_from(KINDS), st.binary(max_size=120))
 def test_bytes_that_are_no_message_are_refused_or_read(kind: tuple[str, str, int], data: bytes) -> None:
     name, part, version = kind
-    with contextlib.suppress(*messages._READ_ERRORS):
+    with contextlib.suppress(*READ_ERRORS):
         run_all(read_in_steps(getattr(APIS[name], part), memoryview(data), version))
 
 
@@ -124,7 +175,6 @@ async def test_a_request_of_too_many_parts_is_refused(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("count", [1, 2_000])
 async def test_a_request_that_is_cut_off_is_refused(count: int) -> None:
-    """Also in its last field, where the library takes what is there."""
     group = APIS["JoinGroup"]
     protocol = group.request.JoinGroupRequestProtocol(name="range", metadata=b"m" * 100)
     data = bytes(

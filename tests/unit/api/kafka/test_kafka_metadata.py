@@ -265,7 +265,7 @@ async def test_ten_thousand_partitions_are_told_in_many_turns_and_encoded_once()
     assert len(turns.costs) > 3
     assert max(turns.costs) <= TURN_COST_MAX + CHUNK_COST
     before = sum(turns.costs)
-    assert encoded(await broker.ask(12, "orders"), 12) == encoded(first, 12)
+    assert await broker.ask(12, "orders") == first
     assert sum(turns.costs) == before + TOPIC_COST
 
 
