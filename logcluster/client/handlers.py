@@ -16,6 +16,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from logcluster.client import legacy
+from logcluster.client.django_connections import SharedThread, call_and_repair, uses_django
 from logcluster.client.handler_threads import calling_runner, run_handler
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord
@@ -73,6 +74,7 @@ class HandlerRunner(Generic[Record]):
         self._loop = asyncio.get_running_loop()
         self._abandoned: asyncio.Future[object] = self._loop.create_future()
         self._running_count = 0
+        self._django_thread = SharedThread()
         self.is_closed = False
 
     async def __call__(self, record: Record) -> None:
@@ -86,7 +88,12 @@ class HandlerRunner(Generic[Record]):
         """
         result = self._function(record) if self._is_on_loop else await self._call_in_thread(record)
         if type(result) is CoroutineType or inspect.isawaitable(result):
-            result = await result
+            try:
+                result = await result
+            except Exception:
+                if uses_django():
+                    self._django_thread.repair()
+                raise
         if result is not None and isinstance(result, CoroutineType | GeneratorType | AsyncGeneratorType):
             _discard(result)
             raise misuse(
@@ -112,7 +119,10 @@ class HandlerRunner(Generic[Record]):
         if self.is_closed:
             raise asyncio.CancelledError
         argument = record if self._for_thread is None else self._for_thread(record)
-        call = self._threads.submit(partial(copy_context().run, run_handler, self, partial(self._function, argument)))
+        work = partial(self._function, argument)
+        if uses_django():
+            work = partial(call_and_repair, work)
+        call = self._threads.submit(partial(copy_context().run, run_handler, self, work))
         await self._wait_for(call)
         error = call.exception()
         if legacy.needs_event_loop(error):

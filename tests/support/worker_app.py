@@ -96,3 +96,8 @@ async def awaited_record(record: logcluster.ConsumerRecord[Job]) -> None:
 
 async def stopped():
     say("shutdown hook")
+
+
+def around(job):
+    yield
+    print(f"after offset {job.offset}")

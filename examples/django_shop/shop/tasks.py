@@ -1,6 +1,6 @@
 """The worker's function. It is a plain function, because Django's ORM blocks."""
 
-from django.db import close_old_connections, transaction
+from django.db import transaction
 
 import logcluster
 from shop.events import OrderPlaced
@@ -9,7 +9,6 @@ from shop.models import Order
 
 def confirm(job: logcluster.Delivery[OrderPlaced]) -> None:
     """Confirm an order. A duplicate event finds it confirmed, and does nothing."""
-    close_old_connections()  # Django does this for each request; otherwise one broken connection fails every job
     with transaction.atomic():
         order = Order.objects.select_for_update().get(id=job.value.order_id)
         if not order.is_confirmed:

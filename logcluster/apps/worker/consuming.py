@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from types import FrameType
 from typing import Any, Final
 
-from logcluster.apps.worker.jobs import Jobs, JobStarved
+from logcluster.apps.worker.jobs import JobHook, Jobs, JobStarved
 from logcluster.apps.worker.options import WorkerOptions
 from logcluster.apps.worker.permissions import check_dead_letter_permissions
 from logcluster.apps.worker.quorum import QUORUM_CHECK_MS, QuorumWatch
@@ -47,6 +47,7 @@ class Consuming:
         *,
         report: Callable[[ProcessStatus], None],
         running: RunningRecords,
+        hooks: Sequence[JobHook] = (),
     ) -> None:
         self.is_stopped_by_job = False
         self._undecodable_count = 0
@@ -57,7 +58,7 @@ class Consuming:
         self._running = running
         self._scope = TaskScope("worker", on_fault=lambda _name, _error: None)
         # Never closed, because a stuck coroutine would be waited for.
-        self.jobs = Jobs(function, options, scope=TaskScope("jobs"), retire=self.retire)
+        self.jobs = Jobs(function, options, scope=TaskScope("jobs"), retire=self.retire, hooks=hooks)
         self._source: Queue[Any, Any] | GroupConsumer[Any, Any] = (
             client.queue(*options.topics, group=options.group, ordered=options.ordered, **types)
             if options.is_queue

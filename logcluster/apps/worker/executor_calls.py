@@ -1,6 +1,7 @@
 """Tracks the calls that jobs make with `asyncio.to_thread` and `run_in_executor`.
 
 Cancelling the task that awaits such a call does not stop its thread, and asyncio keeps no reference to the call.
+A call in the default executor also counts as a request for Django, because its thread has its own connections.
 """
 
 from __future__ import annotations
@@ -8,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
+
+from logcluster.client.django_connections import call_as_request, uses_django
 
 Job = TypeVar("Job")
 
@@ -65,8 +68,10 @@ class ExecutorCalls(Generic[Job]):
         self._current_job = current_job
         self._run_untracked: Callable[..., asyncio.Future[Any]] = loop.run_in_executor
         self._calls: dict[ExecutorCall[Job], None] = {}
+        self._tracks = False
 
-    def start(self) -> None:
+    def start(self, *, tracks: bool) -> None:
+        self._tracks = tracks
         vars(self._loop)["run_in_executor"] = self._run
 
     def close(self) -> None:
@@ -85,7 +90,9 @@ class ExecutorCalls(Generic[Job]):
 
     def _run(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:
         job = self._current_job()
-        if job is None:
+        if job is not None and executor is None and uses_django():
+            func, args = call_as_request, (func, *args)
+        if job is None or not self._tracks:
             return self._run_untracked(executor, func, *args)
         call = ExecutorCall(job, executor, self._loop.time())
         if executor is None:

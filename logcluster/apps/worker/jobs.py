@@ -12,7 +12,8 @@ import asyncio
 import inspect
 import logging
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, ExitStack
 from contextvars import ContextVar, copy_context
 from functools import partial
 from traceback import walk_stack
@@ -22,13 +23,15 @@ from typing import Any, Final
 from logcluster.apps.worker.executor_calls import ExecutorCalls
 from logcluster.apps.worker.options import WorkerOptions
 from logcluster.apps.worker.status import JobCounts
+from logcluster.client.django_connections import SharedThread, as_request, uses_django
 from logcluster.client.error_text import describe_error
 from logcluster.client.handler_threads import run_handler
 from logcluster.client.handlers import CONCURRENCY_MAX, is_coroutine_handler
-from logcluster.client.misuse import is_misuse
+from logcluster.client.misuse import is_misuse, misuse
 from logcluster.client.queue.delivery import ThreadDelivery
 from logcluster.client.records import place_of
 from logcluster.client.tracebacks import format_stack
+from logcluster.model.errors import InvalidRequest
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 from logcluster.runtime.scope import TaskScope
@@ -37,6 +40,9 @@ from logcluster.worker import JobExited, TimeLimitExceeded
 
 logger = logging.getLogger("logcluster.worker")
 
+JobHook = Callable[[Any], Any]
+"""Takes a job, and returns the context manager in which the function runs."""
+HOOK_HINT: Final = "write `def hook(job)` with one `yield`; for an async function, the hook can be async too"
 CANCEL_GRACE_S: Final = 5.0
 """How long a cancelled coroutine may clean up before it counts as stuck."""
 QUICK_JOB_S: Final = 0.001
@@ -86,6 +92,7 @@ class Jobs:
     Args:
         scope: owns the tasks of coroutines that have a time limit.
         retire: stops the delivery of records, given the reason.
+        hooks: outermost first.
     """
 
     def __init__(
@@ -95,6 +102,7 @@ class Jobs:
         *,
         scope: TaskScope,
         retire: Callable[[str], None],
+        hooks: Sequence[JobHook] = (),
     ) -> None:
         self.counts = JobCounts()
         self.running: dict[_Job, None] = {}
@@ -102,6 +110,8 @@ class Jobs:
         self.has_abandoned_job = False
         """Code of a job may still be running, so the process must exit without waiting for it."""
         self._function = function
+        self._hooks = hooks
+        self._django_thread = SharedThread()
         self._is_coroutine = is_coroutine_handler(function)
         self._is_queue = options.is_queue
         self._limit_s = None if options.time_limit_ms is None else options.time_limit_ms / 1000
@@ -115,8 +125,7 @@ class Jobs:
         self._unblocked_count = 0
         self._executor_calls = ExecutorCalls[_Job](self._loop, lambda: _current_job.get(None))
         self._has_leaked_thread = False
-        if self._limit_s is not None:
-            self._executor_calls.start()
+        self._executor_calls.start(tracks=self._limit_s is not None)
 
     @property
     def oldest_job_s(self) -> float:
@@ -144,6 +153,8 @@ class Jobs:
                     job.result = self._threads.submit(call)
                 result = await job.result
             if result is not None and inspect.isawaitable(result):
+                if self._hooks or uses_django():
+                    result = self._await_in_hooks(record, result)
                 result = await (result if self._limit_s is None else self._in_task(job, result))
         except BaseException as error:
             if isinstance(error, GeneratorExit) and asyncio._get_running_loop() is None:
@@ -160,9 +171,31 @@ class Jobs:
     def _in_thread(self, job: _Job, argument: object) -> object:
         job.thread_id = current_thread_id()
         try:
-            return self._function(argument)
+            if not self._hooks and not uses_django():
+                return self._function(argument)
+            with ExitStack() as stack:
+                if uses_django():
+                    stack.enter_context(as_request())
+                for hook in self._hooks:
+                    stack.enter_context(_checked(hook(argument)))
+                return self._function(argument)
+            return None  # a hook has suppressed an exception
         except GeneratorExit as error:  # a future cannot carry it
             raise JobExited(describe_error(error)) from error
+
+    async def _await_in_hooks(self, record: object, work: Awaitable[object]) -> object:
+        async with AsyncExitStack() as stack:
+            if inspect.iscoroutine(work):
+                stack.callback(work.close)  # it never starts if a hook fails
+            if uses_django():
+                stack.enter_context(self._django_thread.job())
+            for hook in self._hooks:
+                if hasattr(manager := hook(record), "__aenter__"):
+                    await stack.enter_async_context(manager)
+                else:
+                    stack.enter_context(_checked(manager))
+            return await work
+        return None  # a hook has suppressed an exception
 
     def _in_task(self, job: _Job, work: Awaitable[object]) -> asyncio.Future[object]:
         """Run a coroutine in its own task, so that the job can fail even if the coroutine ignores its cancellation."""
@@ -307,8 +340,21 @@ class Jobs:
 
 _current_job: Final[ContextVar[_Job]] = ContextVar("logcluster_job")
 """Inherited by the tasks that a job starts."""
-_CALLERS: Final = (Jobs.handle.__code__, Jobs._await.__code__, asyncio.Handle._run.__code__)
+_CALLERS: Final = (
+    Jobs.handle.__code__,
+    Jobs._await.__code__,
+    Jobs._await_in_hooks.__code__,
+    asyncio.Handle._run.__code__,
+)
 _IN_THREAD: Final = Jobs._in_thread.__code__
+
+
+def _checked(manager: Any) -> Any:
+    """A wrong hook ends the worker, because it would otherwise make every job a dead letter."""
+    if not hasattr(manager, "__enter__"):
+        message = f"a hook of --around-job returned a {type(manager).__name__}, which `with` cannot use"
+        raise misuse(InvalidRequest(message, hint=HOOK_HINT))
+    return manager
 
 
 def _is_in_application(frame: FrameType | None) -> bool:

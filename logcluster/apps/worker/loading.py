@@ -5,12 +5,17 @@ from __future__ import annotations
 import difflib
 import importlib
 import inspect
+import os
+import sys
 from collections.abc import Callable
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import PurePath
+from types import ModuleType
 from typing import Any
 
+from logcluster.apps.worker.jobs import HOOK_HINT, JobHook
 from logcluster.client.error_text import describe_error
-from logcluster.client.handlers import check_handler
+from logcluster.client.handlers import check_handler, check_takes_one_argument, is_coroutine_handler
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 
@@ -43,7 +48,7 @@ def load_handler(name: str) -> Callable[[Any], object]:
         InvalidConfig: it does not exist, or cannot take a job.
         ApplicationFailed: importing its module raised.
     """
-    function = _load(name)
+    function = _load(name, is_last=True)
     hint = "write `def handle(job)` or `async def handle(job)`, without `yield`"
     if inspect.isclass(function):
         raise InvalidConfig(f"{name} is a class, not a function", hint="name a function, or a method of an instance")
@@ -69,10 +74,49 @@ def load_hook(name: str) -> Callable[[], object]:
     return function
 
 
-def _load(name: str) -> Callable[..., object]:
+def load_job_hook(name: str, handler: Callable[[Any], object]) -> JobHook:
+    """Import a hook that runs around each call of `handler`. Raises as `load_handler` does."""
+    hook = _load(name)
+    try:
+        check_takes_one_argument(hook, name=name, hint=HOOK_HINT)
+        # `contextmanager` accepts any arguments, and passes them on.
+        if getattr(hook, "__globals__", {}).get("__name__") == "contextlib":
+            check_takes_one_argument(vars(hook)["__wrapped__"], name=name, hint=HOOK_HINT)
+    except InvalidRequest as error:
+        raise InvalidConfig(error.message, hint=HOOK_HINT) from None
+    if is_coroutine_handler(hook):
+        raise InvalidConfig(f"{name} has no `yield`", hint=HOOK_HINT)
+    if inspect.isasyncgenfunction(inspect.unwrap(hook)) and not is_coroutine_handler(handler):
+        raise InvalidConfig(f"{name} is async, but the jobs run in threads", hint=HOOK_HINT)
+    if inspect.isasyncgenfunction(hook):
+        return asynccontextmanager(hook)
+    return contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook
+
+
+def _import(name: str, *, is_last: bool) -> ModuleType:
+    """Django is set up as late as possible, because the application may prepare its settings and do that itself."""
+    try:
+        module = importlib.import_module(name)
+    except Exception as error:
+        if type(error).__name__ != "AppRegistryNotReady" or not _needs_django_setup():
+            raise
+    else:
+        if not is_last or not _needs_django_setup():
+            return module
+    importlib.import_module("django").setup()
+    return importlib.import_module(name)
+
+
+def _needs_django_setup() -> bool:
+    if not os.environ.get("DJANGO_SETTINGS_MODULE") or "django" not in sys.modules:
+        return False
+    return not importlib.import_module("django.apps").apps.loading  # which stays true
+
+
+def _load(name: str, *, is_last: bool = False) -> Callable[..., object]:
     module_name, attribute = split_name(name)
     try:
-        module = importlib.import_module(module_name)
+        module = _import(module_name, is_last=is_last)
     except BaseException as error:  # a module may call `sys.exit`
         if isinstance(error, ModuleNotFoundError) and f"{module_name}.".startswith(f"{error.name}."):
             raise InvalidConfig(

@@ -14,7 +14,7 @@ class WorkerOptions:
     """The options of `logcluster worker` that its processes need. All fields can be written as JSON.
 
     Attributes:
-        function, on_startup, on_shutdown: names in the form `MODULE:FUNCTION`.
+        function, on_startup, on_shutdown, around_job: names in the form `MODULE:FUNCTION`.
         on_error, attempts_max: for a consumer group, what happens to a record after so many failed calls.
     """
 
@@ -30,3 +30,4 @@ class WorkerOptions:
     jobs_max: int | None = None
     on_startup: Sequence[str] = ()
     on_shutdown: Sequence[str] = ()
+    around_job: Sequence[str] = ()

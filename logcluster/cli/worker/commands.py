@@ -24,7 +24,7 @@ PROCESSES_MAX: Final = 256
 EXAMPLE: Final = """
 logcluster worker shop:confirm --topic orders --group mailers
 logcluster worker shop:confirm --topic orders --group mailers --processes 4 --concurrency 20 --time-limit 5m
-logcluster worker shop.jobs:index --topic orders --group search --mode group --on-startup django:setup
+logcluster worker shop.jobs:index --topic orders --group search --mode group --around-job shop.jobs:session
 """
 
 
@@ -89,6 +89,9 @@ OnStartup = Annotated[
 OnShutdown = Annotated[
     list[str] | None, _option("on-shutdown", "Call this in each process after its last job. Can be repeated.", _NAME)
 ]
+AroundJob = Annotated[
+    list[str] | None, _option("around-job", "Run each job inside this generator function. Can be repeated.", _NAME)
+]
 HttpPort = Annotated[
     int | None, _option("http-port", "Serve /healthz, /readyz and /metrics; 0 selects a free port.", min=0, max=65535)
 ]
@@ -113,6 +116,7 @@ def worker_command(  # noqa: PLR0913 - the options of the command
     shutdown_timeout: ShutdownTimeout = "25s",
     on_startup: OnStartup = None,
     on_shutdown: OnShutdown = None,
+    around_job: AroundJob = None,
     http_port: HttpPort = None,
     http_host: HttpHost = "127.0.0.1",
     reload: Reload = False,
@@ -154,6 +158,7 @@ def worker_command(  # noqa: PLR0913 - the options of the command
         jobs_max=max_jobs,
         on_startup=on_startup or (),
         on_shutdown=on_shutdown or (),
+        around_job=around_job or (),
     )
     _check(options)
     connection, environment = inherited_connection(settings, os.environ)
@@ -183,7 +188,7 @@ def _check(options: WorkerOptions) -> None:
     if not options.group or not all(options.topics):
         raise typer.BadParameter("--topic and --group must not be empty")
     try:
-        for name in (options.function, *options.on_startup, *options.on_shutdown):
+        for name in (options.function, *options.on_startup, *options.on_shutdown, *options.around_job):
             split_name(name)
     except InvalidConfig as error:
         raise CommandFailed(error.message, exit_code=ExitCode.USAGE, hint=error.hint) from None

@@ -23,7 +23,8 @@ from types import FrameType
 from typing import Any, Final, NoReturn
 
 from logcluster.apps.worker.consuming import Consuming
-from logcluster.apps.worker.loading import ApplicationFailed, load_handler, load_hook
+from logcluster.apps.worker.jobs import JobHook
+from logcluster.apps.worker.loading import ApplicationFailed, load_handler, load_hook, load_job_hook
 from logcluster.apps.worker.running_records import RunningRecords
 from logcluster.apps.worker.status import ProcessStatus
 from logcluster.cli.failures import ExitCode, exit_code_of
@@ -68,13 +69,14 @@ class WorkerProcess:
                 self._wait(client.__aenter__())
                 stack.push(lambda *failure: self._wait(client.__aexit__(*failure)))
                 stack.enter_context(sharing(client, self._connect, logs_losses=True))
-                # First, because a module may need it to be imported at all, as Django's models need `django.setup`.
+                # First, because a module may need it to be imported at all.
                 for name in self._options.on_startup:
                     self._call_hook(name, load_hook(name))
                 for name in reversed(self._options.on_shutdown):
                     stack.callback(self._call_hook, name, load_hook(name))
                 function = load_handler(self._options.function)
-                self._wait(self._consume(client, function))
+                hooks = [load_job_hook(name, function) for name in self._options.around_job]
+                self._wait(self._consume(client, function, hooks))
                 is_replaced = self._consuming is not None and self._consuming.is_replaced
         except Exception as error:  # noqa: BLE001 - the supervisor reports it
             if is_replaced and isinstance(error, RecordsLost):
@@ -119,8 +121,10 @@ class WorkerProcess:
         except BaseException as error:
             raise ApplicationFailed(f"{name} raised {describe_error(error)}", hint="see the traceback above") from error
 
-    async def _consume(self, client: Client, function: Callable[[Any], object]) -> None:
-        self._consuming = Consuming(client, function, self._options, report=self._send, running=self._running)
+    async def _consume(self, client: Client, function: Callable[[Any], object], hooks: list[JobHook]) -> None:
+        self._consuming = Consuming(
+            client, function, self._options, report=self._send, running=self._running, hooks=hooks
+        )
         # Only now, so that these replace any handlers that the application installed when it was imported.
         for number in _SIGNALS:
             signal.signal(number, self._on_signal)

@@ -131,9 +131,10 @@ def is_gone(pid):
 @pytest.mark.parametrize("function", ["shop:plain", pytest.param("shop:awaited", marks=long)])
 async def test_jobs_hooks_dead_letters_and_metrics(shop, function):
     await shop.send(Job("fail"), Job("exit"), Job("forward"), Job("log", "last"))
-    hooks = ("--on-startup", "shop:started", "--on-shutdown", "shop:stopped")
+    hooks = ("--on-startup", "shop:started", "--on-shutdown", "shop:stopped", "--around-job", "shop:around")
     async with shop.worker(function, *hooks, "--http-port", "0") as worker:
         await worker.sees("shop: logged by last")
+        await worker.sees("after offset 3")
         failed, exited = await shop.letters(2)
         assert failed.error.startswith("KeyError: ") and ", in act\n    raise KeyError(" in failed.traceback
         assert "logcluster/" not in failed.traceback

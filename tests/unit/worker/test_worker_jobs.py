@@ -4,7 +4,7 @@ import asyncio
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from types import SimpleNamespace
 from unittest import mock
@@ -13,8 +13,11 @@ import pytest
 
 from logcluster.apps.worker import jobs as jobs_module
 from logcluster.apps.worker.jobs import CANCEL_GRACE_S, JobExited, Jobs, JobStarved
+from logcluster.apps.worker.loading import load_job_hook
 from logcluster.apps.worker.options import WorkerOptions
+from logcluster.client.misuse import is_misuse
 from logcluster.client.tracebacks import format_traceback
+from logcluster.model.errors import InvalidConfig, InvalidRequest
 from logcluster.runtime.scope import TaskScope
 from logcluster.worker import TimeLimitExceeded
 
@@ -22,11 +25,11 @@ HOUR_S = 3_600
 
 
 @asynccontextmanager
-async def running(function, time_limit_ms=HOUR_S * 1000, **more):
+async def running(function, time_limit_ms=HOUR_S * 1000, hooks=(), **more):
     options = WorkerOptions(function="", topics=(), group="", is_queue=False, time_limit_ms=time_limit_ms, **more)
     async with TaskScope("test") as scope:
         retired = []
-        jobs = Jobs(function, options, scope=scope, retire=retired.append)
+        jobs = Jobs(function, options, scope=scope, retire=retired.append, hooks=hooks)
         jobs.retired = retired
         yield jobs
         jobs.close()
@@ -321,3 +324,88 @@ async def test_the_loop_does_not_keep_blocking_for_jobs_that_need_it(monkeypatch
         with mock.patch.object(jobs._threads, "submit", wraps=jobs._threads.submit) as submit:
             assert [await jobs.handle(None) for _ in blocked] == [7] * 4
     assert [bool(call.kwargs.get("block_s")) for call in submit.call_args_list] == blocked
+
+
+def loaded(hook, function):
+    with mock.patch.dict(sys.modules, shop=SimpleNamespace(hook=hook)):
+        return load_job_hook("shop:hook", function)
+
+
+def as_kind(function, is_async):
+    async def awaited(job):
+        return function(job)
+
+    return awaited if is_async else function
+
+
+@pytest.mark.parametrize("time_limit_ms", [None, HOUR_S * 1000])
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    ("failing", "expected"), [("", "(<j>)"), ("<", "(<)"), ("j", "(<j)"), (">", "(<j>)"), ("(", "(")]
+)
+async def test_hooks_nest_in_the_thread_or_task_of_their_job(failing, expected, is_async, time_limit_ms):
+    steps, places = [], set()
+
+    def step(name):
+        steps.append(name)
+        places.add(asyncio.current_task() if is_async else threading.current_thread())
+        if name == failing:
+            raise KeyError(name)
+
+    def outer(job):
+        step(job.value)
+        try:
+            yield
+        finally:
+            step(")")
+
+    @contextmanager
+    def inner(_):
+        step("<")
+        yield
+        step(">")
+
+    async def inner_async(job):
+        with inner(job):
+            yield
+
+    function = as_kind(lambda _: step("j"), is_async)
+    hooks = [loaded(hook, function) for hook in (outer, inner_async if is_async else inner)]
+    async with running(function, time_limit_ms, hooks) as jobs:
+        with pytest.raises(KeyError) if failing else nullcontext():
+            await (await start(jobs, "("))
+        assert jobs.counts.outcomes["failed" if failing else "completed"] == 1
+    assert "".join(steps) == expected and len(places) == 1
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_a_hook_can_suppress_a_failure_and_a_wrong_hook_is_a_usage_error(is_async):
+    async with running(as_kind(lambda _: 1 / 0, is_async), hooks=[lambda job: job.value]) as jobs:
+        await (await start(jobs, suppress(ZeroDivisionError)))
+        with pytest.raises(InvalidRequest, match="returned a NoneType") as caught:
+            await (await start(jobs))
+        assert is_misuse(caught.value) and not jobs.counts.outcomes["failed"]
+
+
+async def test_a_job_that_blocks_the_loop_is_interrupted_inside_its_hooks():
+    async def block(_):
+        age(jobs)
+        jobs.interrupt(sys._getframe())
+
+    async with running(block, hooks=[nullcontext]) as jobs:
+        with pytest.raises(TimeLimitExceeded):
+            await (await start(jobs))
+
+
+def test_a_hook_that_cannot_work_is_refused_at_startup():
+    def without_job():
+        yield
+
+    async def without_yield(_): ...
+
+    async def awaiting(_):
+        yield
+
+    for hook in (without_job, contextmanager(without_job), without_yield, awaiting, asynccontextmanager(awaiting)):
+        with pytest.raises(InvalidConfig, match="shop:hook"):
+            loaded(hook, print)
