@@ -46,6 +46,7 @@ class ScheduleServicer(schedules_pb2_grpc.ScheduleServiceServicer):
             caller_of(context),
             _partition(request.partition),
             request.records,
+            author=request.author,
             size_bytes=request.ByteSize(),
             timeout_ms=remaining_ms(context),
             time_remaining_s=context.time_remaining,

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from logcluster.api.consume_service import ConsumeServicer
 from logcluster.api.light_queue_service import LightQueueServicer
+from logcluster.broker.coordinators.schedules.calls import schedule_records
 from logcluster.broker.peers import Peers
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.broker.relay.consuming.durable import DurableConsuming
@@ -13,7 +15,7 @@ from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.dead_letters import DROP_CAUSES
 from logcluster.broker.relay.relay import BrokerRelay, RelayEnvironment
 from logcluster.broker.requests.route_rights import RouteRights
-from logcluster.core.amqp.dead_letters import dead_letter
+from logcluster.core.amqp.delays import letter_of
 from logcluster.metrics.exposition import Sink
 from logcluster.model.ids import TopicId
 from logcluster.node.catalog import CatalogComponent
@@ -21,6 +23,7 @@ from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.queues import Queues
+from logcluster.node.schedules import Schedules
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2_grpc, light_queues_pb2_grpc
 
@@ -56,16 +59,18 @@ class RelayComponent(Component):
             )
         )
         self._rights = RouteRights(context.access, catalog.view)
+        peers = Peers(context.channels, broker_id=context.node_id, clock=context.clock)
         environment = RelayEnvironment(
             catalog=catalog,
             broker_id=context.node_id,
             incarnation_id=context.incarnation_id,
             carrier=LaneCarrier(context.channels, context.produce, broker_id=context.node_id),
-            peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),
+            peers=peers,
+            schedule=partial(schedule_records, context.components.require(Schedules).host, peers),
             metadata=context.loader,
             producer_ids=context.producer_ids,
             pools=context.pools,
-            make_letter=dead_letter,
+            make_letter=letter_of,
             check_dead_letters=self._rights.check_dead_letters,
             clock=context.clock,
             entropy=context.entropy,

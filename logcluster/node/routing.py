@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from logcluster.api.routing_service import RoutingServicer
-from logcluster.broker.coordinators.schedules.pending import count_pending
+from logcluster.broker.coordinators.schedules.calls import count_pending
 from logcluster.broker.peers import Peers
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.routing_session import RoutingEnvironment

@@ -21,12 +21,172 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Configures the queues or exchanges whose names match a pattern.
+type PolicyEntry struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	VirtualHost string                 `protobuf:"bytes,1,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"`
+	Name        string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// A regular expression, which is searched for in each name.
+	Pattern string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// all (also if empty), queues, classic_queues, quorum_queues, streams, exchanges or virtual_host.
+	ApplyTo string `protobuf:"bytes,4,opt,name=apply_to,json=applyTo,proto3" json:"apply_to,omitempty"`
+	// Of the policies that match an entry, only the one with the highest priority applies.
+	Priority int64 `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`
+	// A JSON object, such as {"max-length": 1000}.
+	DefinitionJson string `protobuf:"bytes,6,opt,name=definition_json,json=definitionJson,proto3" json:"definition_json,omitempty"`
+	// An operator policy applies in addition to an ordinary one, and caps its limits.
+	IsOperator    bool `protobuf:"varint,7,opt,name=is_operator,json=isOperator,proto3" json:"is_operator,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyEntry) Reset() {
+	*x = PolicyEntry{}
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyEntry) ProtoMessage() {}
+
+func (x *PolicyEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyEntry.ProtoReflect.Descriptor instead.
+func (*PolicyEntry) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *PolicyEntry) GetVirtualHost() string {
+	if x != nil {
+		return x.VirtualHost
+	}
+	return ""
+}
+
+func (x *PolicyEntry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PolicyEntry) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *PolicyEntry) GetApplyTo() string {
+	if x != nil {
+		return x.ApplyTo
+	}
+	return ""
+}
+
+func (x *PolicyEntry) GetPriority() int64 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *PolicyEntry) GetDefinitionJson() string {
+	if x != nil {
+		return x.DefinitionJson
+	}
+	return ""
+}
+
+func (x *PolicyEntry) GetIsOperator() bool {
+	if x != nil {
+		return x.IsOperator
+	}
+	return false
+}
+
+// The policies in effect for a queue or an exchange.
+type AppliedPolicy struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	OperatorName string                 `protobuf:"bytes,2,opt,name=operator_name,json=operatorName,proto3" json:"operator_name,omitempty"`
+	// Their combined settings.
+	DefinitionJson string `protobuf:"bytes,3,opt,name=definition_json,json=definitionJson,proto3" json:"definition_json,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *AppliedPolicy) Reset() {
+	*x = AppliedPolicy{}
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AppliedPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AppliedPolicy) ProtoMessage() {}
+
+func (x *AppliedPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AppliedPolicy.ProtoReflect.Descriptor instead.
+func (*AppliedPolicy) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AppliedPolicy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AppliedPolicy) GetOperatorName() string {
+	if x != nil {
+		return x.OperatorName
+	}
+	return ""
+}
+
+func (x *AppliedPolicy) GetDefinitionJson() string {
+	if x != nil {
+		return x.DefinitionJson
+	}
+	return ""
+}
+
 // Routes each message to the queues and exchanges that are bound to it.
 type ExchangeEntry struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	VirtualHost string                 `protobuf:"bytes,1,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"`
 	Name        string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// direct, fanout, topic or headers.
+	// direct, fanout, topic, headers, x-consistent-hash or x-delayed-message.
 	Type      string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	IsDurable bool   `protobuf:"varint,4,opt,name=is_durable,json=isDurable,proto3" json:"is_durable,omitempty"`
 	// The exchange is deleted when its last binding is removed.
@@ -34,13 +194,15 @@ type ExchangeEntry struct {
 	// Only other exchanges can publish to it.
 	IsInternal    bool   `protobuf:"varint,6,opt,name=is_internal,json=isInternal,proto3" json:"is_internal,omitempty"`
 	ArgumentsJson string `protobuf:"bytes,7,opt,name=arguments_json,json=argumentsJson,proto3" json:"arguments_json,omitempty"`
+	// Set by the cluster, and ignored in a declaration.
+	Policy        *AppliedPolicy `protobuf:"bytes,8,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExchangeEntry) Reset() {
 	*x = ExchangeEntry{}
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[0]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -52,7 +214,7 @@ func (x *ExchangeEntry) String() string {
 func (*ExchangeEntry) ProtoMessage() {}
 
 func (x *ExchangeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[0]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -65,7 +227,7 @@ func (x *ExchangeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeEntry.ProtoReflect.Descriptor instead.
 func (*ExchangeEntry) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{0}
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ExchangeEntry) GetVirtualHost() string {
@@ -117,6 +279,13 @@ func (x *ExchangeEntry) GetArgumentsJson() string {
 	return ""
 }
 
+func (x *ExchangeEntry) GetPolicy() *AppliedPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
 // The connection that owns an exclusive queue.
 type QueueOwner struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -130,7 +299,7 @@ type QueueOwner struct {
 
 func (x *QueueOwner) Reset() {
 	*x = QueueOwner{}
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[1]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +311,7 @@ func (x *QueueOwner) String() string {
 func (*QueueOwner) ProtoMessage() {}
 
 func (x *QueueOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[1]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +324,7 @@ func (x *QueueOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueOwner.ProtoReflect.Descriptor instead.
 func (*QueueOwner) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{1}
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QueueOwner) GetBrokerId() int32 {
@@ -179,7 +348,7 @@ func (x *QueueOwner) GetConnectionId() uint64 {
 	return 0
 }
 
-// A queue's validated arguments. An absent field means no limit, or that the feature is off.
+// A queue's settings in effect. An absent field means no limit, or that the feature is off.
 type QueueEntryOptions struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
 	MessageTtlMs         *int64                 `protobuf:"varint,1,opt,name=message_ttl_ms,json=messageTtlMs,proto3,oneof" json:"message_ttl_ms,omitempty"`
@@ -193,13 +362,14 @@ type QueueEntryOptions struct {
 	PriorityMax            int32  `protobuf:"varint,8,opt,name=priority_max,json=priorityMax,proto3" json:"priority_max,omitempty"`
 	IsSingleActiveConsumer bool   `protobuf:"varint,9,opt,name=is_single_active_consumer,json=isSingleActiveConsumer,proto3" json:"is_single_active_consumer,omitempty"`
 	DeliveryLimit          *int64 `protobuf:"varint,10,opt,name=delivery_limit,json=deliveryLimit,proto3,oneof" json:"delivery_limit,omitempty"`
+	ConsumerTimeoutMs      *int64 `protobuf:"varint,11,opt,name=consumer_timeout_ms,json=consumerTimeoutMs,proto3,oneof" json:"consumer_timeout_ms,omitempty"`
 	unknownFields          protoimpl.UnknownFields
 	sizeCache              protoimpl.SizeCache
 }
 
 func (x *QueueEntryOptions) Reset() {
 	*x = QueueEntryOptions{}
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[2]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +381,7 @@ func (x *QueueEntryOptions) String() string {
 func (*QueueEntryOptions) ProtoMessage() {}
 
 func (x *QueueEntryOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[2]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +394,7 @@ func (x *QueueEntryOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueEntryOptions.ProtoReflect.Descriptor instead.
 func (*QueueEntryOptions) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{2}
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *QueueEntryOptions) GetMessageTtlMs() int64 {
@@ -297,6 +467,13 @@ func (x *QueueEntryOptions) GetDeliveryLimit() int64 {
 	return 0
 }
 
+func (x *QueueEntryOptions) GetConsumerTimeoutMs() int64 {
+	if x != nil && x.ConsumerTimeoutMs != nil {
+		return *x.ConsumerTimeoutMs
+	}
+	return 0
+}
+
 // A named queue.
 type QueueEntry struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -313,14 +490,15 @@ type QueueEntry struct {
 	// Differs from the ID of every other queue, including deleted queues of the same name.
 	Id uint64 `protobuf:"varint,8,opt,name=id,proto3" json:"id,omitempty"`
 	// Empty for an exclusive queue.
-	TopicId       []byte `protobuf:"bytes,9,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	TopicId       []byte         `protobuf:"bytes,9,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	Policy        *AppliedPolicy `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueEntry) Reset() {
 	*x = QueueEntry{}
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[3]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +510,7 @@ func (x *QueueEntry) String() string {
 func (*QueueEntry) ProtoMessage() {}
 
 func (x *QueueEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[3]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +523,7 @@ func (x *QueueEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueEntry.ProtoReflect.Descriptor instead.
 func (*QueueEntry) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{3}
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *QueueEntry) GetVirtualHost() string {
@@ -411,6 +589,13 @@ func (x *QueueEntry) GetTopicId() []byte {
 	return nil
 }
 
+func (x *QueueEntry) GetPolicy() *AppliedPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
 // Connects an exchange to a queue or to another exchange.
 type BindingEntry struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -427,7 +612,7 @@ type BindingEntry struct {
 
 func (x *BindingEntry) Reset() {
 	*x = BindingEntry{}
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[4]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -439,7 +624,7 @@ func (x *BindingEntry) String() string {
 func (*BindingEntry) ProtoMessage() {}
 
 func (x *BindingEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[4]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -452,7 +637,7 @@ func (x *BindingEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindingEntry.ProtoReflect.Descriptor instead.
 func (*BindingEntry) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{4}
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BindingEntry) GetVirtualHost() string {
@@ -504,13 +689,14 @@ type RoutingDefinitions struct {
 	Exchanges     []*ExchangeEntry       `protobuf:"bytes,2,rep,name=exchanges,proto3" json:"exchanges,omitempty"`
 	Queues        []*QueueEntry          `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
 	Bindings      []*BindingEntry        `protobuf:"bytes,4,rep,name=bindings,proto3" json:"bindings,omitempty"`
+	Policies      []*PolicyEntry         `protobuf:"bytes,5,rep,name=policies,proto3" json:"policies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RoutingDefinitions) Reset() {
 	*x = RoutingDefinitions{}
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[5]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -522,7 +708,7 @@ func (x *RoutingDefinitions) String() string {
 func (*RoutingDefinitions) ProtoMessage() {}
 
 func (x *RoutingDefinitions) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[5]
+	mi := &file_logcluster_v1_routing_entries_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -535,7 +721,7 @@ func (x *RoutingDefinitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingDefinitions.ProtoReflect.Descriptor instead.
 func (*RoutingDefinitions) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_routing_entries_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RoutingDefinitions) GetVirtualHosts() []string {
@@ -566,11 +752,31 @@ func (x *RoutingDefinitions) GetBindings() []*BindingEntry {
 	return nil
 }
 
+func (x *RoutingDefinitions) GetPolicies() []*PolicyEntry {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
 var File_logcluster_v1_routing_entries_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_routing_entries_proto_rawDesc = "" +
 	"\n" +
-	"#logcluster/v1/routing_entries.proto\x12\rlogcluster.v1\"\xe7\x01\n" +
+	"#logcluster/v1/routing_entries.proto\x12\rlogcluster.v1\"\xdf\x01\n" +
+	"\vPolicyEntry\x12!\n" +
+	"\fvirtual_host\x18\x01 \x01(\tR\vvirtualHost\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\apattern\x18\x03 \x01(\tR\apattern\x12\x19\n" +
+	"\bapply_to\x18\x04 \x01(\tR\aapplyTo\x12\x1a\n" +
+	"\bpriority\x18\x05 \x01(\x03R\bpriority\x12'\n" +
+	"\x0fdefinition_json\x18\x06 \x01(\tR\x0edefinitionJson\x12\x1f\n" +
+	"\vis_operator\x18\a \x01(\bR\n" +
+	"isOperator\"q\n" +
+	"\rAppliedPolicy\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\roperator_name\x18\x02 \x01(\tR\foperatorName\x12'\n" +
+	"\x0fdefinition_json\x18\x03 \x01(\tR\x0edefinitionJson\"\x9d\x02\n" +
 	"\rExchangeEntry\x12!\n" +
 	"\fvirtual_host\x18\x01 \x01(\tR\vvirtualHost\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -580,12 +786,13 @@ const file_logcluster_v1_routing_entries_proto_rawDesc = "" +
 	"\x0eis_auto_delete\x18\x05 \x01(\bR\fisAutoDelete\x12\x1f\n" +
 	"\vis_internal\x18\x06 \x01(\bR\n" +
 	"isInternal\x12%\n" +
-	"\x0earguments_json\x18\a \x01(\tR\rargumentsJson\"u\n" +
+	"\x0earguments_json\x18\a \x01(\tR\rargumentsJson\x124\n" +
+	"\x06policy\x18\b \x01(\v2\x1c.logcluster.v1.AppliedPolicyR\x06policy\"u\n" +
 	"\n" +
 	"QueueOwner\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12%\n" +
 	"\x0eincarnation_id\x18\x02 \x01(\fR\rincarnationId\x12#\n" +
-	"\rconnection_id\x18\x03 \x01(\x04R\fconnectionId\"\xd6\x04\n" +
+	"\rconnection_id\x18\x03 \x01(\x04R\fconnectionId\"\xa3\x05\n" +
 	"\x11QueueEntryOptions\x12)\n" +
 	"\x0emessage_ttl_ms\x18\x01 \x01(\x03H\x00R\fmessageTtlMs\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -599,14 +806,16 @@ const file_logcluster_v1_routing_entries_proto_rawDesc = "" +
 	"\fpriority_max\x18\b \x01(\x05R\vpriorityMax\x129\n" +
 	"\x19is_single_active_consumer\x18\t \x01(\bR\x16isSingleActiveConsumer\x12*\n" +
 	"\x0edelivery_limit\x18\n" +
-	" \x01(\x03H\x06R\rdeliveryLimit\x88\x01\x01B\x11\n" +
+	" \x01(\x03H\x06R\rdeliveryLimit\x88\x01\x01\x123\n" +
+	"\x13consumer_timeout_ms\x18\v \x01(\x03H\aR\x11consumerTimeoutMs\x88\x01\x01B\x11\n" +
 	"\x0f_message_ttl_msB\r\n" +
 	"\v_expires_msB\x17\n" +
 	"\x15_dead_letter_exchangeB\x1a\n" +
 	"\x18_dead_letter_routing_keyB\r\n" +
 	"\v_length_maxB\x11\n" +
 	"\x0f_size_bytes_maxB\x11\n" +
-	"\x0f_delivery_limit\"\xc7\x02\n" +
+	"\x0f_delivery_limitB\x16\n" +
+	"\x14_consumer_timeout_ms\"\xfd\x02\n" +
 	"\n" +
 	"QueueEntry\x12!\n" +
 	"\fvirtual_host\x18\x01 \x01(\tR\vvirtualHost\x12\x12\n" +
@@ -618,7 +827,9 @@ const file_logcluster_v1_routing_entries_proto_rawDesc = "" +
 	"\x05owner\x18\x06 \x01(\v2\x19.logcluster.v1.QueueOwnerR\x05owner\x12:\n" +
 	"\aoptions\x18\a \x01(\v2 .logcluster.v1.QueueEntryOptionsR\aoptions\x12\x0e\n" +
 	"\x02id\x18\b \x01(\x04R\x02id\x12\x19\n" +
-	"\btopic_id\x18\t \x01(\fR\atopicId\"\xd9\x01\n" +
+	"\btopic_id\x18\t \x01(\fR\atopicId\x124\n" +
+	"\x06policy\x18\n" +
+	" \x01(\v2\x1c.logcluster.v1.AppliedPolicyR\x06policy\"\xd9\x01\n" +
 	"\fBindingEntry\x12!\n" +
 	"\fvirtual_host\x18\x01 \x01(\tR\vvirtualHost\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12 \n" +
@@ -626,12 +837,13 @@ const file_logcluster_v1_routing_entries_proto_rawDesc = "" +
 	"\x0eis_to_exchange\x18\x04 \x01(\bR\fisToExchange\x12\x1f\n" +
 	"\vrouting_key\x18\x05 \x01(\tR\n" +
 	"routingKey\x12%\n" +
-	"\x0earguments_json\x18\x06 \x01(\tR\rargumentsJson\"\xe1\x01\n" +
+	"\x0earguments_json\x18\x06 \x01(\tR\rargumentsJson\"\x99\x02\n" +
 	"\x12RoutingDefinitions\x12#\n" +
 	"\rvirtual_hosts\x18\x01 \x03(\tR\fvirtualHosts\x12:\n" +
 	"\texchanges\x18\x02 \x03(\v2\x1c.logcluster.v1.ExchangeEntryR\texchanges\x121\n" +
 	"\x06queues\x18\x03 \x03(\v2\x19.logcluster.v1.QueueEntryR\x06queues\x127\n" +
-	"\bbindings\x18\x04 \x03(\v2\x1b.logcluster.v1.BindingEntryR\bbindingsB\xa9\x01\n" +
+	"\bbindings\x18\x04 \x03(\v2\x1b.logcluster.v1.BindingEntryR\bbindings\x126\n" +
+	"\bpolicies\x18\x05 \x03(\v2\x1a.logcluster.v1.PolicyEntryR\bpoliciesB\xa9\x01\n" +
 	"\x11com.logcluster.v1B\x13RoutingEntriesProtoP\x01Z*logcluster.example/clients/go/logclusterv1\xa2\x02\x03LXX\xaa\x02\rLogcluster.V1\xca\x02\rLogcluster\\V1\xe2\x02\x19Logcluster\\V1\\GPBMetadata\xea\x02\x0eLogcluster::V1b\x06proto3"
 
 var (
@@ -646,26 +858,31 @@ func file_logcluster_v1_routing_entries_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_routing_entries_proto_rawDescData
 }
 
-var file_logcluster_v1_routing_entries_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_logcluster_v1_routing_entries_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_logcluster_v1_routing_entries_proto_goTypes = []any{
-	(*ExchangeEntry)(nil),      // 0: logcluster.v1.ExchangeEntry
-	(*QueueOwner)(nil),         // 1: logcluster.v1.QueueOwner
-	(*QueueEntryOptions)(nil),  // 2: logcluster.v1.QueueEntryOptions
-	(*QueueEntry)(nil),         // 3: logcluster.v1.QueueEntry
-	(*BindingEntry)(nil),       // 4: logcluster.v1.BindingEntry
-	(*RoutingDefinitions)(nil), // 5: logcluster.v1.RoutingDefinitions
+	(*PolicyEntry)(nil),        // 0: logcluster.v1.PolicyEntry
+	(*AppliedPolicy)(nil),      // 1: logcluster.v1.AppliedPolicy
+	(*ExchangeEntry)(nil),      // 2: logcluster.v1.ExchangeEntry
+	(*QueueOwner)(nil),         // 3: logcluster.v1.QueueOwner
+	(*QueueEntryOptions)(nil),  // 4: logcluster.v1.QueueEntryOptions
+	(*QueueEntry)(nil),         // 5: logcluster.v1.QueueEntry
+	(*BindingEntry)(nil),       // 6: logcluster.v1.BindingEntry
+	(*RoutingDefinitions)(nil), // 7: logcluster.v1.RoutingDefinitions
 }
 var file_logcluster_v1_routing_entries_proto_depIdxs = []int32{
-	1, // 0: logcluster.v1.QueueEntry.owner:type_name -> logcluster.v1.QueueOwner
-	2, // 1: logcluster.v1.QueueEntry.options:type_name -> logcluster.v1.QueueEntryOptions
-	0, // 2: logcluster.v1.RoutingDefinitions.exchanges:type_name -> logcluster.v1.ExchangeEntry
-	3, // 3: logcluster.v1.RoutingDefinitions.queues:type_name -> logcluster.v1.QueueEntry
-	4, // 4: logcluster.v1.RoutingDefinitions.bindings:type_name -> logcluster.v1.BindingEntry
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	1, // 0: logcluster.v1.ExchangeEntry.policy:type_name -> logcluster.v1.AppliedPolicy
+	3, // 1: logcluster.v1.QueueEntry.owner:type_name -> logcluster.v1.QueueOwner
+	4, // 2: logcluster.v1.QueueEntry.options:type_name -> logcluster.v1.QueueEntryOptions
+	1, // 3: logcluster.v1.QueueEntry.policy:type_name -> logcluster.v1.AppliedPolicy
+	2, // 4: logcluster.v1.RoutingDefinitions.exchanges:type_name -> logcluster.v1.ExchangeEntry
+	5, // 5: logcluster.v1.RoutingDefinitions.queues:type_name -> logcluster.v1.QueueEntry
+	6, // 6: logcluster.v1.RoutingDefinitions.bindings:type_name -> logcluster.v1.BindingEntry
+	0, // 7: logcluster.v1.RoutingDefinitions.policies:type_name -> logcluster.v1.PolicyEntry
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_routing_entries_proto_init() }
@@ -673,14 +890,14 @@ func file_logcluster_v1_routing_entries_proto_init() {
 	if File_logcluster_v1_routing_entries_proto != nil {
 		return
 	}
-	file_logcluster_v1_routing_entries_proto_msgTypes[2].OneofWrappers = []any{}
+	file_logcluster_v1_routing_entries_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_routing_entries_proto_rawDesc), len(file_logcluster_v1_routing_entries_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

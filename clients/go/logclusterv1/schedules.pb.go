@@ -312,9 +312,11 @@ func (x *ScheduleCoordinator) GetError() *ErrorDetail {
 }
 
 type ScheduleRecordsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partition     *SchedulePartition     `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Records       []*ScheduledRecord     `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition *SchedulePartition     `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Records   []*ScheduledRecord     `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`
+	// Used between brokers: on whose behalf the records are scheduled. It is ignored for clients.
+	Author        string `protobuf:"bytes,3,opt,name=author,proto3" json:"author,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -361,6 +363,13 @@ func (x *ScheduleRecordsRequest) GetRecords() []*ScheduledRecord {
 		return x.Records
 	}
 	return nil
+}
+
+func (x *ScheduleRecordsRequest) GetAuthor() string {
+	if x != nil {
+		return x.Author
+	}
+	return ""
 }
 
 type ScheduledRecord struct {
@@ -1446,10 +1455,11 @@ const file_logcluster_v1_schedules_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1b\n" +
 	"\tgrpc_port\x18\x03 \x01(\x05R\bgrpcPort\x12\x1b\n" +
 	"\tlane_port\x18\x04 \x01(\x05R\blanePort\x120\n" +
-	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\x92\x01\n" +
+	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xaa\x01\n" +
 	"\x16ScheduleRecordsRequest\x12>\n" +
 	"\tpartition\x18\x01 \x01(\v2 .logcluster.v1.SchedulePartitionR\tpartition\x128\n" +
-	"\arecords\x18\x02 \x03(\v2\x1e.logcluster.v1.ScheduledRecordR\arecords\"t\n" +
+	"\arecords\x18\x02 \x03(\v2\x1e.logcluster.v1.ScheduledRecordR\arecords\x12\x16\n" +
+	"\x06author\x18\x03 \x01(\tR\x06author\"t\n" +
 	"\x0fScheduledRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\"\n" +
 	"\rdeliver_at_ms\x18\x02 \x01(\x03R\vdeliverAtMs\x12-\n" +

@@ -15,7 +15,7 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication, has_expiration
-from logcluster.model.errors import DiskFull, QueueFull, ShuttingDown
+from logcluster.model.errors import DiskFull, InvalidRecord, MessageTooLarge, QueueFull, ShuttingDown
 from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import REPLY_QUEUE, NamedQueue
 from logcluster.model.routing.messages import Message
@@ -166,7 +166,10 @@ class Publisher:
         if isinstance(error, DiskFull):
             self._context.gate.disk_was_full()
         is_dropped = isinstance(error, QueueFull) and not self.is_transactional  # silently, as in RabbitMQ
-        if error is not None and not self.is_confirming and not is_dropped:
+        # A nack would not say why, and would invite retries that cannot succeed.
+        if isinstance(error, InvalidRecord | MessageTooLarge) or (
+            error is not None and not self.is_confirming and not is_dropped
+        ):
             outcome = "was not stored" if error.definite else "may not have been stored"
             self._fail(precondition_failed(f"a published message {outcome}: {error.message}"), methods.PUBLISH)
         self._send_confirms()

@@ -20,6 +20,9 @@ from logcluster.model.routing.entries import (
     Exchange,
     NamedQueue,
 )
+from logcluster.model.routing.holding import (
+    is_holding_topic,
+)
 
 _CREATING: Final = {
     "vhost": Step.CREATE_VIRTUAL_HOST,
@@ -39,7 +42,7 @@ _DEFAULTS: Final = {"durable": True, "auto_delete": False, "internal": False, "a
 def is_queue_topic(name: str, state: State) -> bool:
     """Whether a topic belongs to an AMQP queue or a cloud queue. The settings tell if the listing lacks the queue."""
     is_marked = name.startswith(NAMED_QUEUE_PREFIXES) and state.topic_configs.get(name, {}).get("queue.group") == name
-    return is_marked or name in state.amqp_topics
+    return is_marked or name in state.amqp_topics or is_holding_topic(name)
 
 
 def is_queue_group(name: str, state: State) -> bool:

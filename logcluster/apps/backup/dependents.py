@@ -13,6 +13,10 @@ from logcluster.client.admin.routing import DefinitionListing
 from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition, UnsupportedVersion
 from logcluster.model.routing.entries import RESOURCE_PREFIXES, Definitions
+from logcluster.model.routing.holding import (
+    holding_queues,
+    holding_topic,
+)
 from logcluster.runtime.window import for_each
 
 RECORDS: Final = "records or schedules"
@@ -55,7 +59,8 @@ async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions)
 
 async def _senders(admin: Admin, present: DefinitionListing, topics: Set[str]) -> dict[str, str]:
     """A queue that is replaced is missing for a moment, and AMQP confirms and drops messages for a missing queue."""
-    replaced = [queue for queue in present.queues if queue.topic in topics]
+    queues = [*present.queues, *holding_queues(present)]
+    replaced = [queue for queue in queues if queue.topic in topics]
     found: dict[str, str] = {}
     if present.is_partial:
         hidden = "unknown senders (ACLs hide AMQP definitions from this user)"
@@ -73,7 +78,7 @@ async def _senders(admin: Admin, present: DefinitionListing, topics: Set[str]) -
         elif listing.unreachable:
             found[queue.topic] = f"unknown senders (broker {min(listing.unreachable)} did not list its connections)"
     routes = LetterRoutes(present)
-    for queue in present.queues:
+    for queue in queues:
         if queue.topic not in topics:
             for topic in topics & set(routes.receivers(queue)):
                 found[topic] = f"a source of dead letters ({key_of(queue)})"
@@ -83,8 +88,10 @@ async def _senders(admin: Admin, present: DefinitionListing, topics: Set[str]) -
 def _other_bindings(present: Definitions, topics: Set[str], restored: Definitions) -> dict[str, str]:
     kept = set(map(key_of, restored.bindings))
     queue_topics = {key_of(queue): queue.topic for queue in present.queues if queue.topic in topics}
+    queue_topics |= {key_of(one): holding_topic(one) for one in present.exchanges if holding_topic(one) in topics}
     return {
-        queue_topics[ends_of(binding)[1]]: f"a binding that the backup lacks ({key_of(binding)})"
+        queue_topics[end]: f"a binding that the backup lacks ({key_of(binding)})"
         for binding in present.bindings
-        if ends_of(binding)[1] in queue_topics and key_of(binding) not in kept
+        for end in ends_of(binding)
+        if end in queue_topics and key_of(binding) not in kept
     }

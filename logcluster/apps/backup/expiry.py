@@ -17,6 +17,9 @@ from logcluster.core.coordinators.transactions.records import ContentRecord
 from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
 from logcluster.model.errors import InvalidConfig, LogClusterError
+from logcluster.model.routing.holding import (
+    is_holding_topic,
+)
 from logcluster.record.compression import Compression
 from logcluster.record.expiry import may_expire
 from logcluster.record.header import iterate_headers, read_header
@@ -46,7 +49,7 @@ class RestoredAges:
 
     def note(self, target: Target, data: bytes) -> None:
         """These batches are being restored."""
-        if not data:
+        if not data or is_holding_topic(target.name):  # its records are due, and expiry delivers them
             return
         if not self._is_queue(target):
             _lower(self._oldest_ms, target.name, read_header(data).max_timestamp_ms)

@@ -8,10 +8,21 @@ from dataclasses import replace
 
 from logcluster.apps.routing.entries import alternate_of, entries_of, key_of
 from logcluster.client.admin.routing import RoutingAdmin
+from logcluster.core.catalog.validation import matching_type
 from logcluster.core.catalog.view import RoutingView
 from logcluster.model.errors import BackupRefused, UnsupportedVersion
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import CONSISTENT_HASH, Binding, Definitions, Exchange, NamedQueue
+from logcluster.model.routing.entries import (
+    CONSISTENT_HASH,
+    Binding,
+    Definitions,
+    Exchange,
+    NamedQueue,
+)
+from logcluster.model.routing.holding import (
+    holding_queues,
+    is_holding,
+)
 
 
 async def check_letter_routes(
@@ -23,6 +34,7 @@ async def check_letter_routes(
         BackupRefused: such a queue has records, and the backup has the queues that its dead letters went to.
     """
     queues = [queue for queue in restored.queues if _has_route(queue)]
+    queues += [queue for queue in holding_queues(restored) if queue.topic in filled_topics]
     if not queues:
         return []
     warnings: list[str] = []
@@ -39,6 +51,10 @@ async def check_letter_routes(
                 f"AMQP {key_of(queue)} drops expired and rejected messages, because its dead-letter exchange "
                 f"{queue.options.dead_letter_exchange!r} {lack} in this cluster"
             )
+            if is_holding(queue.name):
+                problem = (
+                    f"exchange {queue.options.dead_letter_exchange!r} drops its delayed messages, because it {lack}"
+                )
             if lacking and queue.topic in filled_topics and not present.is_partial:
                 raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))
             warnings.append(problem)
@@ -87,7 +103,11 @@ class _PossibleRoutes(RoutingView):
                 self.add(b"%d" % number, replace(entry, topic_id=TopicId(bytes(16))))
             elif not isinstance(entry, str):
                 self.add(b"%d" % number, entry)
-            if isinstance(entry, Exchange) and entry.type in undecided_types and (other := alternate_of(entry)):
+            if (
+                isinstance(entry, Exchange)
+                and matching_type(entry) in undecided_types
+                and (other := alternate_of(entry))
+            ):
                 binding = Binding(
                     virtual_host=entry.virtual_host,
                     source=entry.name,
@@ -99,4 +119,4 @@ class _PossibleRoutes(RoutingView):
 
     def exchange(self, virtual_host: str, name: str) -> Exchange | None:
         found = super().exchange(virtual_host, name)
-        return replace(found, type="fanout") if found is not None and found.type in self._undecided_types else found
+        return replace(found, type="fanout") if found and matching_type(found) in self._undecided_types else found

@@ -29,7 +29,12 @@ from logcluster.apps.backup.selection import (
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt, sections
 from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
-from logcluster.apps.backup.state.definitions import as_plain_topic, read_definitions, restore_definitions
+from logcluster.apps.backup.state.definitions import (
+    as_plain_topic,
+    omitted_delays,
+    read_definitions,
+    restore_definitions,
+)
 from logcluster.apps.backup.stores import Location, open_store
 from logcluster.apps.backup.targets import Target, Targets
 from logcluster.apps.backup.upkeep import Verifier
@@ -40,6 +45,10 @@ from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import Definitions
+from logcluster.model.routing.holding import (
+    holding_queues,
+    is_holding_topic,
+)
 from logcluster.runtime.window import Window, for_each
 from logcluster.wire.gen.logcluster.v1.cloud_queues_pb2 import CloudQueueDefinition
 
@@ -324,9 +333,10 @@ class _Restore:
         if sections.DEFINITIONS not in self._manifest.sections:
             return Definitions()
         saved = await read_definitions(self._read_section)
-        names = self._unrenamed(targets, {queue.topic for queue in saved.queues}, "AMQP")
+        names = self._unrenamed(targets, {queue.topic for queue in (*saved.queues, *holding_queues(saved))}, "AMQP")
         restored = with_topics(saved, names, with_all_exchanges=is_whole_cluster)
-        filled = {target.name for target in targets if has_records(target.source)}
+        self._warnings += omitted_delays(restored, names)
+        filled = {target.name for target in targets if has_records(target.source) or is_holding_topic(target.name)}
         warnings = await check_letter_routes(self._client.admin.routing, saved, restored, filled)
         if not is_whole_cluster or self._manifest.facts.excluded_patterns:  # otherwise, the original had no route
             self._warnings += warnings

@@ -8,10 +8,14 @@ from typing import Literal, NamedTuple, TypeAlias
 from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
+    DELAYED_MESSAGE,
     Binding,
     Definitions,
     Exchange,
     NamedQueue,
+)
+from logcluster.model.routing.holding import (
+    holding_topic,
 )
 from logcluster.model.routing.table_json import table_to_json
 
@@ -102,19 +106,20 @@ def upstream_of(definitions: Definitions, queues: Iterable[EntryKey]) -> set[Ent
 
 
 def with_topics(definitions: Definitions, topics: Collection[str], *, with_all_exchanges: bool) -> Definitions:
-    """Keep only the queues of these topics, and the bindings to them.
+    """Keep only the queues and delayed-message exchanges of these topics, and the bindings to them.
 
     Args:
         with_all_exchanges: Otherwise, only the exchanges that lead to those queues are kept.
     """
     queues = tuple(queue for queue in definitions.queues if queue.topic in topics)
-    kept = upstream_of(definitions, map(key_of, queues))
+    delayed = [one for one in definitions.exchanges if one.type == DELAYED_MESSAGE and holding_topic(one) in topics]
+    kept = upstream_of(definitions, [*map(key_of, queues), *map(key_of, delayed)])
     bindings = tuple(
         binding
         for binding in definitions.bindings
         if ends_of(binding)[1] in kept or (with_all_exchanges and binding.destination_type == "exchange")
     )
-    hosts = {queue.virtual_host for queue in queues}
+    hosts = {key.virtual_host for key in kept}
     return Definitions(
         virtual_hosts=tuple(host for host in definitions.virtual_hosts if with_all_exchanges or host in hosts),
         exchanges=tuple(one for one in definitions.exchanges if with_all_exchanges or key_of(one) in kept),

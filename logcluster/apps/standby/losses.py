@@ -22,6 +22,9 @@ from logcluster.client.client import Client
 from logcluster.core.coordinators.schedules.records import DefinitionRecord, schedule_name
 from logcluster.core.mqtt import records
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
+from logcluster.model.routing.holding import (
+    holding_queues,
+)
 from logcluster.wire.mqtt_records import decode_record
 from logcluster.wire.schedule_records import ScheduleRecordCodec
 from logcluster.wire.transaction_records import TransactionRecordCodec
@@ -124,7 +127,7 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
         "AMQP dead letters are dropped, because this cluster lacks their routes",
         (
             f"{queue.topic} to {topic}"
-            for queue in copied.queues
+            for queue in (*copied.queues, *(one for one in holding_queues(copied) if one.topic in sealed))
             for topic in set(before.receivers(queue)) - set(after.receivers(queue))
         ),
         "follow the receiving queues too, or declare them and their exchanges here as in the source",

@@ -27,7 +27,18 @@ from logcluster.core.catalog.rules import CATALOG_LIMIT
 from logcluster.core.metadata.feature_levels import CATALOG_CREATORS_LEVEL, CATALOG_LEVEL, PLUGIN_EXCHANGES_LEVEL
 from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, RequestTimedOut
-from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, Exchange, NamedQueue, Owner
+from logcluster.model.routing.entries import (
+    DEFAULT_VIRTUAL_HOST,
+    DELAYED_MESSAGE,
+    Binding,
+    Exchange,
+    NamedQueue,
+    Owner,
+)
+from logcluster.model.routing.holding import (
+    holding_queue,
+    holding_topic,
+)
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
 from logcluster.wire.catalog_records import encode_entry, position_from_proto
@@ -136,18 +147,26 @@ class CatalogClient:
         await self.ready()
         await self._change(Change(delete_virtual_host=name), is_destructive=True)
 
-    async def declare_exchange(self, exchange: Exchange) -> None:
+    async def declare_exchange(self, exchange: Exchange, owner: Owner | None = None) -> None:
         validation.check_exchange(exchange)
         await self.ready()
         if (current := validation.predeclared(exchange.virtual_host, exchange.name)) is not None:
             check_same_exchange(exchange, current)
             await self.create_virtual_host(exchange.virtual_host)
-        elif isinstance(stored := self._settled(exchange), Exchange):
+        elif isinstance(stored := self._settled(exchange), Exchange) and self._is_complete(stored):
             check_same_exchange(exchange, stored)
         else:
             if exchange.type.startswith("x-"):
                 self._metadata.image.check_feature_level(PLUGIN_EXCHANGES_LEVEL, f"exchanges of type {exchange.type}")
+            if owner is not None and exchange.type == DELAYED_MESSAGE:
+                check_not_standby(self._metadata.image, holding_topic(exchange))
             await self._change(Change(declare_exchange=entries.exchange_to_proto(exchange), author=exchange.author))
+
+    def _is_complete(self, exchange: Exchange) -> bool:
+        if exchange.type != DELAYED_MESSAGE:
+            return True
+        queue = self._settled(holding_queue(exchange))
+        return isinstance(queue, NamedQueue) and queue.topic_id in self._metadata.image.topics
 
     async def delete_exchange(self, virtual_host: str, name: str, *, if_unused: bool = False) -> None:
         validation.check_exchange_name(virtual_host, name)

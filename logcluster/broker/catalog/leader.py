@@ -24,7 +24,11 @@ from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator, Overloaded
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.principals import UserIndex
-from logcluster.model.routing.entries import NamedQueue, Owner
+from logcluster.model.routing.entries import DELAYED_MESSAGE, Exchange, NamedQueue, Owner
+from logcluster.model.routing.holding import (
+    holding_queue,
+    holding_topic,
+)
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire import cloud_queues, routing_entries as entries
 from logcluster.wire.catalog_records import decode_creator, decode_entry, position_to_proto
@@ -105,6 +109,9 @@ class CatalogLeader:
                 queue = await self._declare_queue(
                     wanted, request.user, lambda rules: rules.declare_queue(wanted, request.user)
                 )
+            case "declare_exchange":
+                exchange = with_author(entries.exchange_from_proto(request.declare_exchange), request.author)
+                await self._declare_exchange(exchange, request.user)
             case "cloud_queue":
                 cloud_queue = await self._change_cloud_queue(request.cloud_queue, request.user)
             case "delete_queue":
@@ -145,6 +152,16 @@ class CatalogLeader:
         if isinstance(change, Create | Alter):
             await self._topics.configured([TOPIC_PREFIX + name])
         return entry
+
+    async def _declare_exchange(self, exchange: Exchange, user: str) -> None:
+        def declare_delayed(rules: CatalogRules) -> NamedQueue:
+            rules.declare_exchange(exchange, user)
+            return rules.state.by_topic[holding_topic(exchange)]
+
+        if exchange.type == DELAYED_MESSAGE:
+            await self._declare_queue(holding_queue(exchange), user, declare_delayed)
+        else:
+            await self._writer.submit(lambda rules: rules.declare_exchange(exchange, user))
 
     async def _declare_queue(self, wanted: Queue, user: str, store: Callable[[CatalogRules], Queue]) -> Queue:
         def declare(rules: CatalogRules) -> Queue | None:
@@ -225,10 +242,6 @@ def _simple_decision(request: pb.ChangeCatalogRequest, owner: Owner | None) -> C
     match request.WhichOneof("change"):
         case "create_virtual_host":
             return lambda rules: rules.create_virtual_host(request.create_virtual_host, request.user)
-        case "declare_exchange":
-            return lambda rules: rules.declare_exchange(
-                with_author(entries.exchange_from_proto(request.declare_exchange), request.author), request.user
-            )
         case "delete_exchange":
             named = request.delete_exchange
             return lambda rules: rules.delete_exchange(named.virtual_host, named.name, if_unused=named.if_unused)

@@ -37,6 +37,9 @@ class CatalogView(Protocol):
 
     def queue(self, virtual_host: str, name: str) -> NamedQueue | None: ...
 
+    def target(self, virtual_host: str, name: str) -> NamedQueue | None:
+        """As `queue`, but also find a holding queue, which `route` returns for a message that must wait."""
+
     def queue_of_topic(self, topic_id: TopicId) -> NamedQueue | None: ...
 
     def definitions(self, virtual_host: str | None = None) -> Definitions:
@@ -116,7 +119,7 @@ class Catalog(Protocol):
     async def delete_virtual_host(self, name: str) -> None:
         """Delete a virtual host with all its entries."""
 
-    async def declare_exchange(self, exchange: Exchange) -> None: ...
+    async def declare_exchange(self, exchange: Exchange, owner: Owner | None = None) -> None: ...
 
     async def delete_exchange(self, virtual_host: str, name: str, *, if_unused: bool = False) -> None: ...
 

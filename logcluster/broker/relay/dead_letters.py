@@ -38,7 +38,7 @@ log = logs.get_logger("relay")
 
 DROP_CAUSES: Final = ("no_exchange", "no_route", "cycle", "too_large", "malformed", "refused", "overloaded")
 _DENIALS: Final = (TopicAuthorizationFailed, BrokerNotAvailable)
-"""The second means that this broker does not know the ACLs yet."""
+"""The second means that this broker does not know the ACLs or a holding queue yet."""
 LETTER_COST: Final = 100
 COPY_COST: Final = 10
 """Both are in the unit of `LoopBudget`. `_cost` adds the work that depends on a letter's size."""
@@ -135,7 +135,7 @@ class DeadLetterRouter:
     async def forward(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
         """See `Router.forward`."""
         queue = await self._source(topic_id)
-        found = self._catalog.view.queue(queue.virtual_host, target)
+        found = self._catalog.view.target(queue.virtual_host, target)
         return None if found is None else await self._forward(found, messages, self._user_of(queue))
 
     async def _forward(self, target: NamedQueue, messages: Sequence[Message], user: str) -> Receipts:

@@ -134,6 +134,9 @@ class Publishing(Protocol):
         Until then the message is charged to `user`. Beyond that user's share, the confirmation is `Overloaded`.
         """
 
+    def delay(self, queue: NamedQueue, message: Message, user: str, author: str = "") -> Confirmation:
+        """As `publish`, for a holding queue: schedule the message by its `x-delay`, on behalf of an author."""
+
     @property
     def pending_bytes(self) -> int:
         """The size of all messages that wait for their confirmation."""

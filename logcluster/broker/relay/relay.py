@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -15,6 +16,7 @@ from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.broker.relay.carriers import Carrier, light_name
 from logcluster.broker.relay.dead_letters import DeadLetterRouter, MakeLetter
+from logcluster.broker.relay.delaying import DelayedPublisher
 from logcluster.broker.relay.light_queues import LightQueues, light_key, not_found
 from logcluster.broker.relay.pacing import Pacing
 from logcluster.broker.relay.ports import (
@@ -38,12 +40,16 @@ from logcluster.core.relay.reply_names import is_reply_queue, reply_name, reply_
 from logcluster.model.errors import LogClusterError, QueueFull, QueueLocked, QueueNotFound, TopicReadOnly
 from logcluster.model.limits import REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.routing.entries import NamedQueue, Owner, QueueCounts
+from logcluster.model.routing.holding import (
+    is_holding,
+)
 from logcluster.model.routing.messages import Message
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import light_queues_pb2 as pb, light_queues_pb2_grpc
+from logcluster.wire.gen.logcluster.v1.schedules_pb2 import ScheduleRecordsRequest
 
 COUNT_POLICY: Final = RetryPolicy(backoff_ms=100, attempt_timeout_ms=2_000)
 
@@ -57,6 +63,7 @@ class RelayEnvironment:
     catalog: Catalog
     carrier: Carrier
     peers: Peers
+    schedule: Callable[[ScheduleRecordsRequest, int], Awaitable[None]]
     metadata: MetadataLoader
     producer_ids: ProducerIds
     make_letter: MakeLetter
@@ -121,11 +128,20 @@ class BrokerRelay:
             clock=clock,
             scope=scope,
         )
+        self._delayed = DelayedPublisher(
+            environment.schedule,
+            pool=pools["unconfirmed_messages"],
+            is_gone=self._is_gone,
+            clock=clock,
+            entropy=environment.entropy,
+            scope=scope,
+        )
 
     def close(self) -> None:
         """Delete the light queues, and fail the unconfirmed messages."""
         self.light_queues.close()
         self.publisher.close()
+        self._delayed.close()
 
     def queue_added(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
@@ -149,17 +165,25 @@ class BrokerRelay:
             self._stored = resolved(None)
         return self._stored
 
+    def delay(self, queue: NamedQueue, message: Message, user: str, author: str = "") -> Confirmation:
+        """See `Publishing.delay`."""
+        return self._delayed.publish(queue, message, user, author)
+
     @property
     def pending_bytes(self) -> int:
         """See `Publishing.pending_bytes`."""
-        return self.publisher.pending_bytes
+        return self.publisher.pending_bytes + self._delayed.pending_bytes
 
     def is_congested(self, queue: NamedQueue) -> bool:
         """See `Publishing.is_congested`."""
+        if self._delayed.pending_bytes and self._delayed.congestion(queue):
+            return True
         return self.publisher.is_congested(queue)
 
     async def room(self, queue: NamedQueue) -> None:
         """See `Publishing.room`."""
+        if confirmations := self._delayed.congestion(queue):
+            await asyncio.wait(confirmations)
         await self.publisher.room(queue)
 
     async def consume(self, queue: NamedQueue, receiver: Receiver, options: ConsumerOptions) -> Consumer:
@@ -251,7 +275,7 @@ class BrokerRelay:
     async def _publish_paced(self, queue: NamedQueue, message: Message, user: str) -> Confirmation:
         if not self._is_here(queue):
             await self.pacing.wait(user, memory_of(message) + COPY_OVERHEAD_BYTES)
-        return self.publish(queue, message, user)
+        return self.delay(queue, message, user) if is_holding(queue.name) else self.publish(queue, message, user)
 
     def _user_of(self, queue: NamedQueue) -> str:
         return (queue.owner and self.users.get(queue.owner)) or self._catalog.creator_of(queue)

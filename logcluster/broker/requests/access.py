@@ -33,6 +33,10 @@ from logcluster.model.errors import (
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.names import INTERNAL_TOPIC_HINT
 from logcluster.model.rights import CLUSTER_NAME, OPERATIONS_OF, AclOperation, ResourceType
+from logcluster.model.routing.holding import (
+    governing_resource,
+    is_holding_topic,
+)
 from logcluster.record.header_filter import HeaderFilter
 
 Answer = TypeVar("Answer")
@@ -380,7 +384,7 @@ class Access:
         if wanted is AclOperation.DESCRIBE:
             # The caller's other permissions let a client name the one that it needs; see `denials.restated`.
             allowed = [other.name for other in OPERATIONS_OF[kind] if self._decide(caller, other, kind, name)]
-            return denial(caller.principal, wanted, kind, name, allowed=",".join(allowed))
+            return denial(caller.principal, wanted, kind, governing_resource(name), allowed=",".join(allowed))
         return _refusal(caller, operation, name)
 
     def _is_allowed(self, caller: Caller, operation: Operation, name: str) -> bool:
@@ -419,7 +423,7 @@ class Access:
             return False
         if operation is Operation.AUTHENTICATE or caller.is_node:
             return True
-        if operation is Operation.ACT_AS_NODE:
+        if operation is Operation.ACT_AS_NODE or _writes_to_holding_queue(operation, name):
             return not self._demands_proof and self._authorizer.is_open
         if operation is Operation.CONNECT:
             return caller.principal != ANONYMOUS or self._authorizer.may_anything(_question(caller))
@@ -453,6 +457,11 @@ def _question(
         resource_name=name,
         client_id=caller.client_id,
     )
+
+
+def _writes_to_holding_queue(operation: Operation, name: str) -> bool:
+    """Only nodes may, because its records are routed without the checks of a publication."""
+    return operation is Operation.WRITE_TOPIC and is_holding_topic(name)
 
 
 def _metadata_not_loaded(error_type: type[LogClusterError]) -> LogClusterError:
@@ -510,6 +519,12 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
             operation=AclOperation.READ.name,
             hint="reading it requires the read permission on topic '*', and no ACL that denies read on any topic",
         )
+    if _writes_to_holding_queue(operation, name):
+        return TopicAuthorizationFailed(
+            f"only brokers may write to {name!r}, which holds the messages of a delayed-message exchange",
+            principal=caller.principal,
+            hint="publish to the exchange with an AMQP client",
+        )
     if operation is Operation.SHARE_MQTT:
         return TopicAuthorizationFailed(
             f"an ACL denies {caller.principal!r} some topics of the shared subscription",
@@ -520,4 +535,4 @@ def _refusal(caller: Caller, operation: Operation, name: str) -> LogClusterError
     wanted, kind = NEEDS[operation][-1]
     if kind is _MQTT_TOPIC:
         return mqtt_denial(caller.principal, caller.client_id, wanted, name)
-    return denial(caller.principal, wanted, kind, name)
+    return denial(caller.principal, wanted, kind, governing_resource(name))

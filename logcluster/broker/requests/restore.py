@@ -28,6 +28,9 @@ from logcluster.model.errors import (
     OffsetNotAvailable,
 )
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, RELATIVE_OFFSET_MAX
+from logcluster.model.routing.holding import (
+    governing_resource,
+)
 from logcluster.record.header import BatchHeader
 from logcluster.record.restored import check_restored, with_leader_epoch
 
@@ -78,7 +81,7 @@ class RestoreRequests:
         Cancellation: the batches may be appended.
         """
         self._access.check(caller, Operation.ALTER_CLUSTER)
-        self._access.check(caller, Operation.WRITE_TOPIC, item.topic)
+        self._access.check(caller, Operation.WRITE_TOPIC, governing_resource(item.topic))
         leadership = find_any_partition(self._partitions, item).require_leader()
         replica = leadership.replica
         log = replica.log

@@ -20,6 +20,9 @@ from logcluster.model.routing.entries import (
     QueueCounts,
     resource_name,
 )
+from logcluster.model.routing.holding import (
+    holding_queues,
+)
 
 
 class ClientConnection(Protocol):
@@ -102,7 +105,8 @@ class RoutingRequests:
         """Delete a virtual host with its exchanges, queues and messages. Cancellation: it may be deleted."""
         self._access.check(caller, Operation.ALTER_CLUSTER)
         await self._catalog.ready()
-        for queue in self._catalog.view.definitions(name).queues:
+        found = self._catalog.view.definitions(name)
+        for queue in (*found.queues, *holding_queues(found)):
             if queue.owner is None:
                 self._access.check(caller, Operation.DELETE_TOPIC, queue.topic)
         with audited(caller, "delete_virtual_host", name):

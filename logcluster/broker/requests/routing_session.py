@@ -32,6 +32,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.routing.entries import (
     DEFAULT_EXCHANGE,
+    DELAYED_MESSAGE,
     REPLY_QUEUE,
     RESERVED_PREFIX,
     Binding,
@@ -41,6 +42,9 @@ from logcluster.model.routing.entries import (
     QueueCounts,
     Table,
     resource_name,
+)
+from logcluster.model.routing.holding import (
+    is_holding,
 )
 from logcluster.model.routing.messages import Delivered, Message
 from logcluster.runtime.scope import TaskScope
@@ -133,8 +137,10 @@ class RoutingSession:
         self._check(Operation.DESCRIBE_TOPIC if exists else Operation.CREATE_TOPIC, exchange.name)
         exchange = replace(exchange, virtual_host=self.virtual_host)
         exchange = self._signed(exchange, is_checked=not exists)
+        if not exists and exchange.type == DELAYED_MESSAGE:
+            self._environment.quotas.changing(self.caller, 1)
         with self._audited("declare_exchange", exchange.name, is_skipped=exists, type=exchange.type):
-            await self._catalog.declare_exchange(exchange)
+            await self._catalog.declare_exchange(exchange, self.owner)
         await self._add_author(exchange)
 
     async def delete_exchange(self, name: str, *, if_unused: bool = False) -> None:
@@ -391,6 +397,8 @@ class RoutingSession:
                 refused: Confirmation = asyncio.get_running_loop().create_future()
                 refused.set_result(error)
                 return refused
+        if queue.options.message_ttl_ms == 0 and is_holding(queue.name):  # the first test is faster
+            return self._relay.delay(queue, message, self.caller.principal, self._access.author_of(self.caller))
         return self._relay.publish(queue, message, self.caller.principal)
 
     def is_deleted(self, queue: NamedQueue) -> bool:

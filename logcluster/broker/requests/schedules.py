@@ -15,6 +15,9 @@ from logcluster.core.coordinators.schedules.records import FIRST_KEY, ID_SIZE_BY
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError, ScheduleNotFound
 from logcluster.model.limits import SCHEDULES_PER_REQUEST_MAX
+from logcluster.model.routing.holding import (
+    governing_resource,
+)
 from logcluster.wire.gen.logcluster.v1 import record_pb2
 from logcluster.wire.record_messages import filter_headers
 
@@ -90,6 +93,7 @@ class ScheduleRequests:
         partition: NamedPartition,
         records: Sequence[RecordToSchedule],
         *,
+        author: str = "",
         size_bytes: int,
         timeout_ms: int,
         time_remaining_s: Callable[[], float | None],
@@ -97,6 +101,7 @@ class ScheduleRequests:
         """Store records until they are due. Returns late if the caller is over its quota.
 
         Args:
+            author: on whose behalf a node makes the request.
             size_bytes: what counts against `producer_byte_rate`.
             time_remaining_s: until the caller gives up; None: it has no deadline.
         Cancellation: they may be stored.
@@ -110,7 +115,8 @@ class ScheduleRequests:
         if (header_filter := self._access.header_filter(caller, partition.topic)) is not None:
             for _, record in schedules:
                 filter_headers(record, header_filter)
-        await self._host.schedule(partition, schedules, author=self._access.author_of(caller), timeout_ms=timeout_ms)
+        author = author if caller.is_node else self._access.author_of(caller)
+        await self._host.schedule(partition, schedules, author=author, timeout_ms=timeout_ms)
         await self._quotas.hold(self._quotas.produced(caller, size_bytes), time_remaining_s())
 
     async def cancel(
@@ -118,7 +124,7 @@ class ScheduleRequests:
     ) -> list[ScheduleNotFound | None]:
         """Cancel records; errors are per record. Cancellation: they may be cancelled."""
         charge_to(caller)
-        self._access.check(caller, Operation.WRITE_TOPIC, partition.topic)
+        self._access.check(caller, Operation.WRITE_TOPIC, governing_resource(partition.topic))
         _check_count(schedules)
         return await self._host.cancel(partition, [_key(item) for item in schedules], timeout_ms=timeout_ms)
 

@@ -20,6 +20,9 @@ from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import TopicAuthorizationFailed
 from logcluster.model.internal_topics import SCHEMAS_TOPIC, SCHEMAS_TOPIC_WARNING
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
+from logcluster.model.routing.holding import (
+    is_holding_topic,
+)
 
 topics = new_group("Create, inspect, change and delete topics.")
 
@@ -216,7 +219,9 @@ async def delete(
     """
     if name == SCHEMAS_TOPIC:
         note(f"warning: {SCHEMAS_TOPIC_WARNING}")
-    if name.startswith(RESOURCE_PREFIXES):
+    if is_holding_topic(name):
+        note("warning: deleting the topic of a delayed-message exchange also deletes the exchange and its bindings")
+    elif name.startswith(RESOURCE_PREFIXES):
         note("warning: deleting the topic of an AMQP queue also deletes the queue and its bindings")
     if name.startswith(TOPIC_PREFIX):
         note("warning: deleting the topic of an SQS or MNS queue also deletes the queue")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from enum import StrEnum
 from typing import Annotated
 
@@ -13,9 +15,19 @@ from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import Arguments, IfExists, Transient, VirtualHost, VirtualHostFilter, Yes, named
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import client_within
-from logcluster.cli.output import done, require_yes
-from logcluster.model.errors import ExchangeNotFound
-from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, RESERVED_PREFIX, Exchange
+from logcluster.cli.output import done, note, require_yes
+from logcluster.client.client import Client
+from logcluster.model.errors import ExchangeNotFound, LogClusterError
+from logcluster.model.routing.entries import (
+    DEFAULT_VIRTUAL_HOST,
+    DELAYED_MESSAGE,
+    RESERVED_PREFIX,
+    Exchange,
+)
+from logcluster.model.routing.holding import (
+    holding_topic,
+)
+from logcluster.runtime.window import for_each
 
 group = new_group("Manage exchanges.")
 Name = Annotated[str, typer.Argument(metavar="EXCHANGE", help="Name of the exchange.")]
@@ -30,6 +42,7 @@ class Type(StrEnum):
     TOPIC = "topic"
     HEADERS = "headers"
     CONSISTENT_HASH = "x-consistent-hash"
+    DELAYED_MESSAGE = "x-delayed-message"
 
 
 @command(
@@ -67,12 +80,28 @@ async def declare(
 
 @command(group, "ls", example="logcluster amqp exchange ls")
 async def list_exchanges(settings: Settings, virtual_host: VirtualHostFilter = None) -> None:
-    """List the exchanges, except the predeclared ones."""
+    """List the exchanges, except the predeclared ones, with their delayed messages."""
     async with client_within(settings) as client:
         listing = await values.read(client, virtual_host, with_bindings=False)
-    exchanges = sorted(listing.exchanges, key=lambda exchange: (exchange.virtual_host, exchange.name))
-    values.print_entries(settings, [exchange_fields(exchange) for exchange in exchanges], COLUMNS)
+        exchanges = sorted(listing.exchanges, key=lambda exchange: (exchange.virtual_host, exchange.name))
+        rows = [exchange_fields(exchange) for exchange in exchanges]
+        delayed = [pair for pair in zip(exchanges, rows, strict=True) if pair[0].type == DELAYED_MESSAGE]
+        await _count_delayed(client, delayed, settings.timeout_ms // 2)
+    values.print_entries(settings, rows, [*COLUMNS, "delayed"] if delayed else COLUMNS)
     values.note_hidden(listing)
+
+
+async def _count_delayed(client: Client, rows: list[tuple[Exchange, dict[str, object]]], timeout_ms: int) -> None:
+    async def count(item: tuple[Exchange, dict[str, object]]) -> None:
+        with suppress(LogClusterError):
+            item[1]["delayed"] = sum((await client.admin.schedules.count(holding_topic(item[0]))).values())
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_ms / 1000):
+            await for_each(rows, count, count_max=16)
+    for exchange, row in rows:
+        if row.setdefault("delayed", None) is None:
+            note(f"note: a count is unknown; `logcluster schedule ls {holding_topic(exchange)}` shows why")
 
 
 @command(group, "delete", example="logcluster amqp exchange delete orders --if-unused")
@@ -99,7 +128,9 @@ async def delete(
         binding.source == name or (binding.destination_type, binding.destination) == ("exchange", name)
         for binding in listing.bindings
     )
-    require_yes(settings, f"Delete {what} with {count_text(count, 'binding')}?", yes=yes)
+    is_delayed = any(one.name == name and one.type == DELAYED_MESSAGE for one in listing.exchanges)
+    contents = count_text(count, "binding") + (" and its delayed messages" if is_delayed else "")
+    require_yes(settings, f"Delete {what} with {contents}?", yes=yes)
     async with client_within(settings) as client:
         await client.admin.routing.delete_exchange(name, virtual_host=virtual_host, if_unused=if_unused)
     done(settings, {**facts, "deleted": True}, f"deleted {what}")

@@ -52,7 +52,7 @@ def dead_letter(message: Message, queue: NamedQueue, reason: DeadLetterReason, n
     exchange, routing_key, encoded, body = to_delivery(message, queue.name)
     properties = split_properties(encoded)
     headers = fields.raw_headers_of(properties)
-    routing_keys = [routing_key, *_keys_in(headers.get(b"CC"))]
+    routing_keys = [routing_key, *keys_in(headers.get(b"CC"))]
     blind_copies = dict(message.headers).get(BCC_HEADER)
 
     death: dict[str, FieldValue] = {
@@ -77,7 +77,7 @@ def dead_letter(message: Message, queue: NamedQueue, reason: DeadLetterReason, n
     properties = fields.with_raw_headers(properties, headers)
     path = frozenset() if reason == "rejected" else _path_of(message) | {_hashed(queue.name)}
     record = record_headers(queue.options.dead_letter_exchange or "", join_properties(properties), properties)
-    if blind_keys := _keys_in(blind_copies):
+    if blind_keys := keys_in(blind_copies):
         routing_keys += blind_keys
         record.append((BCC_HEADER, blind_copies))
     if path:
@@ -85,7 +85,7 @@ def dead_letter(message: Message, queue: NamedQueue, reason: DeadLetterReason, n
     return DeadLetter(Message(routing_keys[0].encode(), body, record), routing_keys, properties, path)
 
 
-def _keys_in(encoded: bytes | None) -> list[str]:
+def keys_in(encoded: bytes | None) -> list[str]:
     """The routing keys of a `CC` or `BCC` header. A record from another protocol may have any value there."""
     if not encoded:
         return []

@@ -74,7 +74,7 @@ class Publication:
         if blind_copies is not None:
             headers.append((BCC_HEADER, blind_copies))
         if fields.EXPIRATION in found:
-            headers.append(expiry_header(now_ms + _expiration_ms(found[fields.EXPIRATION][1:])))
+            headers.append(expiry_header(now_ms + expiration_ms(found[fields.EXPIRATION][1:])))
         self.message = tuple.__new__(Message, (routing_key.encode(), body, headers))
 
     def headers(self) -> Table:
@@ -88,7 +88,7 @@ class Publication:
     def restart_expiration(self, now_ms: int) -> None:
         """Count the `expiration` property from this time."""
         if (text := string_of(self._properties, fields.EXPIRATION)) is not None:
-            self._set_header(*expiry_header(now_ms + _expiration_ms(text)))
+            self._set_header(*expiry_header(now_ms + expiration_ms(text)))
 
     def set_reply_to(self, address: str) -> None:
         """Replace the `reply_to` property, for direct reply-to."""
@@ -132,7 +132,8 @@ def copy_keys(headers: dict[bytes, bytes], name: bytes) -> list[str]:
     return [key for key in keys if isinstance(key, str) and len(key.encode()) <= SHORT_STRING_BYTES_MAX]
 
 
-def _expiration_ms(text: bytes) -> int:
+def expiration_ms(text: bytes) -> int:
+    """Parse the `expiration` property. Raises `PreconditionFailed`."""
     if not text.isdigit() or int(text) > EXPIRATION_MS_MAX:
         raise PreconditionFailed(
             f"invalid expiration {text.decode(errors='replace')!r}: "

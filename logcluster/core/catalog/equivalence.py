@@ -6,7 +6,7 @@ from typing import Final
 
 from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, HASH_HEADER, HASH_PROPERTY, describe
 from logcluster.model.errors import PreconditionFailed, QueueLocked
-from logcluster.model.routing.entries import Exchange, FieldValue, NamedQueue, Owner
+from logcluster.model.routing.entries import DELAYED_TYPE, Exchange, FieldValue, NamedQueue, Owner
 
 _QUEUE_ARGUMENTS: Final = (
     "x-expires",
@@ -35,7 +35,7 @@ def check_same_exchange(received: Exchange, current: Exchange) -> None:
 def check_same_routing(received: Exchange, current: Exchange) -> None:
     """As `check_same_exchange`, but also compare the arguments that RabbitMQ ignores in a repeated declaration."""
     check_same_exchange(received, current)
-    for key in (HASH_HEADER, HASH_PROPERTY) if current.type.startswith("x-") else ():
+    for key in (DELAYED_TYPE, HASH_HEADER, HASH_PROPERTY) if current.type.startswith("x-") else ():
         _check_argument(received, current, key)
 
 

@@ -30,7 +30,18 @@ from logcluster.core.catalog.state import CatalogState, Keys, source_key
 from logcluster.core.catalog.validation import describe, describe_name
 from logcluster.model.errors import ExchangeNotFound, LimitExceeded, PreconditionFailed, QueueNotFound, ReservedName
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import RESERVED_PREFIX, Binding, Exchange, NamedQueue, Owner
+from logcluster.model.routing.entries import (
+    DELAYED_MESSAGE,
+    RESERVED_PREFIX,
+    Binding,
+    Exchange,
+    NamedQueue,
+    Owner,
+)
+from logcluster.model.routing.holding import (
+    holding_queue,
+    is_holding,
+)
 
 ENTRIES_MAX: Final = 250_000
 CATALOG_SIZE_BYTES_MAX: Final = 64 << 20
@@ -100,10 +111,20 @@ class CatalogRules:
         validation.check_exchange(exchange)
         current = self.state.exchange(exchange.virtual_host, exchange.name)
         if current is None:
-            self._add(exchange, user)
+            self._add(exchange, user, self._holding_queues_for(exchange))
         else:
             check_same_exchange(exchange, current)
             self.create_virtual_host(exchange.virtual_host, user)
+
+    def _holding_queues_for(self, exchange: Exchange) -> list[NamedQueue]:
+        if exchange.type != DELAYED_MESSAGE:
+            return []
+        queue = replace(holding_queue(exchange), id=self.sequence + 1)
+        if queue.topic in self.state.by_topic:
+            raise PreconditionFailed(
+                f"{describe(exchange)} needs the topic {queue.topic}, which is in use", hint="choose another name"
+            )
+        return [queue]
 
     def delete_exchange(self, virtual_host: str, name: str, *, if_unused: bool) -> None:
         validation.check_exchange_name(virtual_host, name)
@@ -146,7 +167,7 @@ class CatalogRules:
             self._exchange(host, binding.destination)
         else:
             queue = self.state.queue(host, binding.destination)
-            if queue is None or is_pending(queue):
+            if queue is None or is_pending(queue) or is_holding(queue.name):
                 raise QueueNotFound(f"no {describe_name('queue', host, binding.destination)}", hint=_DECLARE_HINT)
             check_access(queue, owner)
         validation.check_binding_to(source, binding)
@@ -218,7 +239,7 @@ class CatalogRules:
         if current is None or current.id != queue.id:
             return
         if topic_id is None:
-            self._erase(key_of(current))
+            self._remove_partner(self._erase(key_of(current)))
         else:
             self._put(replace(current, topic_id=topic_id))
 
@@ -254,9 +275,11 @@ class CatalogRules:
                 kind = LimitExceeded if isinstance(entries[0], CloudEntry) else PreconditionFailed
                 raise kind(f"the catalog has reached its limit of {limit} {unit}", hint=_FULL_HINT, limit=CATALOG_LIMIT)
 
-    def _add(self, entry: Exchange | NamedQueue | Binding, user: str) -> None:
+    def _add(self, entry: Exchange | NamedQueue | Binding, user: str, partners: Sequence[Entry] = ()) -> None:
         host = VirtualHost(entry.virtual_host)
-        entries: tuple[Entry, ...] = (entry,) if key_of(host) in self.state.entries else (host, entry)
+        entries: tuple[Entry, ...] = (
+            (entry, *partners) if key_of(host) in self.state.entries else (host, entry, *partners)
+        )
         self._check_room(entries, user)
         for one in entries:
             self._put(one, user)
@@ -285,6 +308,7 @@ class CatalogRules:
         if key not in self.state.entries:
             return
         entry = self._erase(key)
+        self._remove_partner(entry)
         if self.state.dependents(key):
             self._removed_parents[key] = None
         # An earlier removal of the same topic stays: this queue has waited for it, so it has no topic of its own.
@@ -294,3 +318,10 @@ class CatalogRules:
             source = self.state.entries.get(unused)
             if isinstance(source, Exchange) and source.is_auto_delete:
                 self._remove(unused)
+
+    def _remove_partner(self, entry: Entry) -> None:
+        """A delayed-message exchange and its holding queue exist only together."""
+        if isinstance(entry, Exchange) and entry.type == DELAYED_MESSAGE:
+            self._remove(key_of(holding_queue(entry)))
+        elif isinstance(entry, NamedQueue) and is_holding(entry.name):
+            self._remove(exchange_key(entry.virtual_host, entry.options.dead_letter_exchange or ""))

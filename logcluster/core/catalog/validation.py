@@ -8,9 +8,12 @@ from typing import Final, cast, get_args
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.model.errors import PreconditionFailed, ReservedName
+from logcluster.model.limits import TOPIC_NAME_LENGTH_MAX
 from logcluster.model.routing.entries import (
     CONSISTENT_HASH,
     DEFAULT_EXCHANGE,
+    DELAYED_MESSAGE,
+    DELAYED_TYPE,
     NO_OPTIONS,
     RESERVED_PREFIX,
     Binding,
@@ -21,6 +24,11 @@ from logcluster.model.routing.entries import (
     Overflow,
     QueueOptions,
     Table,
+)
+from logcluster.model.routing.holding import (
+    HOLDING_SUFFIX,
+    holding_topic,
+    is_holding,
 )
 from logcluster.model.routing.table_json import table_to_json
 
@@ -46,9 +54,9 @@ PREDECLARED: Final[Mapping[str, ExchangeType]] = {
     "amq.match": "headers",
     "amq.topic": "topic",
 }
+_MATCHING_TYPES: Final = tuple(kind for kind in get_args(ExchangeType) if kind != DELAYED_MESSAGE)
 _UNSUPPORTED: Final = frozenset(
     {
-        "x-delayed-type",
         "x-max-age",
         "x-message-deduplication",
         "x-stream-filter-size-bytes",
@@ -104,10 +112,26 @@ def check_exchange(exchange: Exchange) -> None:
         raise PreconditionFailed(f"unknown exchange type {exchange.type!r}", hint=_HINT)
     arguments = _Arguments(exchange)
     arguments.name(ALTERNATE_EXCHANGE)
-    if exchange.type == CONSISTENT_HASH:
+    _check_not_holding(exchange)
+    if exchange.type == DELAYED_MESSAGE:
+        if arguments.choice(DELAYED_TYPE, _MATCHING_TYPES) is None:
+            raise arguments.invalid(DELAYED_TYPE, f"it is required, and must be {' or '.join(_MATCHING_TYPES)}")
+        if len(holding_topic(exchange)) > TOPIC_NAME_LENGTH_MAX:
+            raise PreconditionFailed("the name is too long for a delayed-message exchange", hint=_HINT)
+    if matching_type(exchange) == CONSISTENT_HASH:
         hashed_property = arguments.choice(HASH_PROPERTY, ("correlation_id", "message_id", "timestamp"))
         if arguments.name(HASH_HEADER) is not None and hashed_property is not None:
             raise arguments.invalid(HASH_HEADER, f"it cannot be combined with {HASH_PROPERTY}")
+
+
+def matching_type(exchange: Exchange) -> ExchangeType:
+    """Return the type by which a valid exchange matches its bindings."""
+    return cast(ExchangeType, exchange.arguments[DELAYED_TYPE]) if exchange.type == DELAYED_MESSAGE else exchange.type
+
+
+def _check_not_holding(entry: Exchange | NamedQueue) -> None:
+    if is_holding("." + entry.name):
+        raise ReservedName(f"the name of {describe(entry)} has the reserved suffix '{HOLDING_SUFFIX}'")
 
 
 def check_binding(binding: Binding) -> None:
@@ -128,13 +152,13 @@ def weight_of(binding: Binding) -> int:
 
 def check_binding_to(source: Exchange, binding: Binding) -> None:
     """Check what the type of an exchange requires of its bindings."""
-    if source.type == CONSISTENT_HASH and not weight_of(binding):
+    if matching_type(source) == CONSISTENT_HASH and not weight_of(binding):
         raise PreconditionFailed(
             f"the binding key must be an integer greater than 0, not {binding.routing_key!r}",
             hint="the key is the binding's weight in a consistent-hash exchange; use 1 for equal shares",
         )
     mode = binding.arguments.get("x-match", "all")
-    if source.type == "headers" and mode not in MATCH_MODES:
+    if matching_type(source) == "headers" and mode not in MATCH_MODES:
         raise PreconditionFailed(f"invalid x-match value {mode!r}; expected {', '.join(MATCH_MODES)}", hint=_HINT)
 
 
@@ -142,6 +166,7 @@ def queue_options(queue: NamedQueue) -> QueueOptions:
     """Check a declaration, and return the meaning of its arguments."""
     check_name("virtual host name", queue.virtual_host)
     check_name("queue name", queue.name)
+    _check_not_holding(queue)
     if not queue.arguments:
         return NO_OPTIONS
     arguments = _Arguments(queue)

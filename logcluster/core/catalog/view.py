@@ -6,20 +6,27 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final, Protocol, TypeAlias
 
+from logcluster.core.amqp.delays import asks_for_delay
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.catalog.matchers import MATCHERS, Bindings, HashMatcher, Matcher, hashed_text
 from logcluster.core.catalog.records import Entry, VirtualHost, is_pending
-from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, PREDECLARED, predeclared
+from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, PREDECLARED, describe, matching_type, predeclared
 from logcluster.model.cloud.queues import CloudQueue
+from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     CONSISTENT_HASH,
     DEFAULT_VIRTUAL_HOST,
+    DELAYED_MESSAGE,
     Binding,
     Definitions,
     Exchange,
     NamedQueue,
     Table,
+)
+from logcluster.model.routing.holding import (
+    holding_name,
+    is_holding,
 )
 
 ROUTE_CACHE_SIZE_BYTES_MAX: Final = 4 << 20
@@ -57,6 +64,7 @@ class RoutingView:
         self._hosts: dict[str, None] = {}
         self._exchanges: dict[Name, Exchange] = {}
         self._queues: dict[Name, NamedQueue] = {}
+        self._holding_queues: dict[Name, NamedQueue] = {}
         self._by_topic_id: dict[TopicId, NamedQueue] = {}
         self._bindings: dict[Name, Bindings] = {}
         self._matchers: dict[Name, Matcher] = {}
@@ -80,6 +88,12 @@ class RoutingView:
 
     def queue(self, virtual_host: str, name: str) -> NamedQueue | None:
         return self._queues.get((virtual_host, name))
+
+    def target(self, virtual_host: str, name: str) -> NamedQueue | None:
+        return self._queues_like(name).get((virtual_host, name))
+
+    def _queues_like(self, name: str) -> dict[Name, NamedQueue]:
+        return self._holding_queues if is_holding(name) else self._queues
 
     def queue_of_topic(self, topic_id: TopicId) -> NamedQueue | None:
         return self._by_topic_id.get(topic_id)
@@ -144,9 +158,11 @@ class RoutingView:
         headers: Callable[[], Table],
         publisher: str,
         properties: Callable[[], Table],
+        *,
+        is_trial: bool = False,
     ) -> tuple[tuple[NamedQueue, ...], bool]:
         """Visit each reachable exchange once. Return the queues, and whether more than the keys mattered."""
-        host, depends_on_headers = first.virtual_host, False
+        host, depends_on_headers, holding = first.virtual_host, False, None
         queues: dict[str, NamedQueue] = {}
         denied: list[Binding | Exchange] = []
         names, seen = [first.name], {first.name}
@@ -159,8 +175,15 @@ class RoutingView:
                 queues.update((key, queue) for key in routing_keys if (queue := self._queues.get((host, key))))
                 continue
             keys, following = routing_keys, []
-            depends_on_headers = depends_on_headers or exchange.type == "headers"
-            if exchange.type == CONSISTENT_HASH and (text := hashed_text(exchange, headers, properties)) is not None:
+            depends_on_headers = depends_on_headers or exchange.type in ("headers", DELAYED_MESSAGE)
+            if exchange.type == DELAYED_MESSAGE and not is_trial and asks_for_delay(headers()):
+                holding = self._holding_queue(exchange)
+                queues[holding.name] = holding
+                continue
+            if (
+                matching_type(exchange) == CONSISTENT_HASH
+                and (text := hashed_text(exchange, headers, properties)) is not None
+            ):
                 keys, depends_on_headers = [text], True
             destinations = self._destinations(exchange, keys, headers, publisher, denied)
             for destination in destinations:
@@ -179,7 +202,15 @@ class RoutingView:
                 if other not in seen:
                     seen.add(other)
                     names.append(other)
+        if holding is not None:  # a denied link can refuse its author's message only before that is confirmed
+            self._walk(first, routing_keys, headers, publisher, properties, is_trial=True)
         return tuple(queues.values()), depends_on_headers or bool(denied)
+
+    def _holding_queue(self, exchange: Exchange) -> NamedQueue:
+        queue = self._holding_queues.get((exchange.virtual_host, holding_name(exchange)))
+        if queue is None:
+            raise BrokerNotAvailable(f"{describe(exchange)} is still being created")
+        return queue
 
     def _destinations(
         self,
@@ -233,7 +264,7 @@ class RoutingView:
                 self.cloud_queues[entry.name] = entry.described()
                 return True
             case NamedQueue() if not is_pending(entry):
-                self._queues[entry.virtual_host, entry.name] = entry
+                self._queues_like(entry.name)[entry.virtual_host, entry.name] = entry
                 if entry.topic_id is not None:
                     self._by_topic_id[entry.topic_id] = entry
             case Binding():
@@ -266,7 +297,7 @@ class RoutingView:
                 self._by_topic_id.pop(self.cloud_queues.pop(entry.name).topic_id, None)
                 return entry
             case NamedQueue():
-                del self._queues[entry.virtual_host, entry.name]
+                del self._queues_like(entry.name)[entry.virtual_host, entry.name]
                 if entry.topic_id is not None:
                     self._by_topic_id.pop(entry.topic_id, None)
             case Binding():
@@ -285,6 +316,6 @@ class RoutingView:
         """Build the matcher of an exchange that exists and has bindings."""
         exchange = self.exchange(*source)
         if exchange is not None and source in self._bindings:
-            self._matchers[source] = matcher = MATCHERS[exchange.type]()
+            self._matchers[source] = matcher = MATCHERS[matching_type(exchange)]()
             for key, binding in self._bindings[source].items():
                 matcher.add(key, binding)

@@ -21,6 +21,10 @@ from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.internal_topics import HOLDING_TOPICS, is_internal
 from logcluster.model.principals import UserIndex, acl_principal_key, principal_key
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, Acl, AclOperation, PatternType, Permission, ResourceType
+from logcluster.model.routing.holding import (
+    governing_resource,
+    is_holding_topic,
+)
 from logcluster.model.transactions import is_token, name_of
 
 _IMPLIED_BY: Final[dict[AclOperation, frozenset[AclOperation]]] = {
@@ -118,6 +122,11 @@ class Authorizer:
         """Judge the whole name. The rules for `NAME` also apply to the token of a prepared transaction, `NAME#UUID`."""
         if self.may_do_all(question.principal):
             return Decision(True, None)
+        if is_holding_topic(question.resource_name) and question.resource_type in (
+            ResourceType.TOPIC,
+            ResourceType.GROUP,
+        ):
+            question = question._replace(resource_name=governing_resource(question.resource_name))
         decision = self._decide_by_rules(question)
         if question.resource_type is ResourceType.TRANSACTIONAL_ID and is_token(question.resource_name):
             of_name = self._decide_by_rules(question._replace(resource_name=name_of(question.resource_name)))

@@ -20,13 +20,15 @@ FieldValue: TypeAlias = (
 Table: TypeAlias = Mapping[str, FieldValue]
 """The arguments of an entry, or the headers of a message."""
 
-ExchangeType: TypeAlias = Literal["direct", "fanout", "topic", "headers", "x-consistent-hash"]
+ExchangeType: TypeAlias = Literal["direct", "fanout", "topic", "headers", "x-consistent-hash", "x-delayed-message"]
 Overflow: TypeAlias = Literal["drop-head", "reject-publish", "reject-publish-dlx"]
 PolicyTarget: TypeAlias = Literal[
     "all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges", "virtual_host"
 ]
 
 CONSISTENT_HASH: Final = "x-consistent-hash"
+DELAYED_MESSAGE: Final = "x-delayed-message"
+DELAYED_TYPE: Final = "x-delayed-type"
 
 DEFAULT_VIRTUAL_HOST: Final = "/"
 DEFAULT_EXCHANGE: Final = ""
@@ -112,7 +114,7 @@ class Exchange:
     name: str
     """The name, which is unique among the exchanges of the virtual host."""
     type: ExchangeType = "direct"
-    """How messages are matched: `direct`, `fanout`, `topic`, `headers` or `x-consistent-hash`."""
+    """How messages are matched: `direct`, `fanout`, `topic`, `headers`, `x-consistent-hash` or `x-delayed-message`."""
     is_durable: bool = True
     """AMQP's `durable` flag. A declaration must repeat it."""
     is_auto_delete: bool = False

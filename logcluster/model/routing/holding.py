@@ -8,7 +8,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.model.routing.entries import RESOURCE_PREFIXES, Exchange, NamedQueue, QueueOptions, resource_name
+from logcluster.model.routing.entries import (
+    DELAYED_MESSAGE,
+    RESOURCE_PREFIXES,
+    Definitions,
+    Exchange,
+    NamedQueue,
+    QueueOptions,
+    resource_name,
+)
 
 HOLDING_SUFFIX: Final = ".amq.delayed"
 
@@ -41,6 +49,11 @@ def holding_queue(exchange: Exchange) -> NamedQueue:
         arguments={"x-message-ttl": 0, "x-dead-letter-exchange": exchange.name},
         options=QueueOptions(message_ttl_ms=0, dead_letter_exchange=exchange.name),
     )
+
+
+def holding_queues(definitions: Definitions) -> list[NamedQueue]:
+    """Return the holding queues that some definitions imply."""
+    return [holding_queue(exchange) for exchange in definitions.exchanges if exchange.type == DELAYED_MESSAGE]
 
 
 def governing_resource(topic: str) -> str:

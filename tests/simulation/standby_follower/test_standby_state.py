@@ -13,7 +13,7 @@ from logcluster.apps.backup.state.outcomes import Sequenced
 from logcluster.apps.standby.logs import StandbyLog, append_window
 from logcluster.model.errors import LogClusterError
 from logcluster.model.rights import QuotaKey
-from logcluster.model.routing.entries import NamedQueue
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
 from logcluster.record.header import read_header
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN
 
@@ -126,5 +126,25 @@ def test_an_exhausted_storage_quota_stops_neither_following_nor_a_promotion():
         async with west.client.producer(delivery_timeout_ms=1_000) as producer:
             with pytest.raises(LogClusterError, match="storage quota"):
                 await producer.send("a", b"still limited")
+
+    play(script)
+
+
+def test_the_messages_of_a_delayed_exchange_move_with_the_primary():
+    async def script(east, west):
+        routing = east.admin.routing
+        await routing.declare_exchange(
+            Exchange(name="x", type="x-delayed-message", arguments={"x-delayed-type": "fanout"})
+        )
+        await routing.declare_queue(NamedQueue(name="mail"))
+        await routing.bind(Binding(source="x", destination="mail"))
+        for delay_ms in (5_000, 25_000):  # without users, any client may write as a broker does
+            await send(east.client, "amqp.x.amq.delayed", [b"%d" % delay_ms], delay_ms=delay_ms)
+        await switch(east, west)
+        await west.world.sleep_ms(7_000)
+        assert await west.committed("amqp.mail") == [b"5000"]
+        await switch(west, east)
+        await east.world.sleep_ms(20_000)
+        assert await east.committed("amqp.mail") == [b"25000", b"5000"]
 
     play(script)

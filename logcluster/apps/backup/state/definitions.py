@@ -5,7 +5,7 @@ A queue's messages and progress are its topic and that topic's queue state, whic
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -33,7 +33,15 @@ from logcluster.model.errors import (
     QueueNotFound,
     UnsupportedVersion,
 )
-from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, RESOURCE_PREFIXES, Definitions
+from logcluster.model.routing.entries import (
+    DEFAULT_VIRTUAL_HOST,
+    RESOURCE_PREFIXES,
+    Definitions,
+)
+from logcluster.model.routing.holding import (
+    holding_queues,
+    is_holding_topic,
+)
 from logcluster.wire.gen.logcluster.v1.routing_entries_pb2 import RoutingDefinitions
 from logcluster.wire.routing_entries import definitions_from_proto
 from logcluster.wire.routing_messages import definition_pages, joined
@@ -63,7 +71,9 @@ async def save_definitions(
         warnings.append(HIDDEN)
     # They are read after the cut, so a queue may be newer than the topic of its name.
     topics = {queue.topic for queue in listing.queues if queue.topic_id == topic_ids.get(queue.topic, b"")}
+    topics.update(filter(is_holding_topic, topic_ids))
     saved = with_topics(declarable(listing), topics, with_all_exchanges=is_whole_cluster)
+    warnings += omitted_delays(saved, topics)
     if not (saved.exchanges or saved.queues or saved.bindings or set(saved.virtual_hosts) - {DEFAULT_VIRTUAL_HOST}):
         return {}
 
@@ -73,6 +83,16 @@ async def save_definitions(
 
     await write_section(sections.DEFINITIONS, parts())
     return _counts(entries_of(saved))
+
+
+def omitted_delays(definitions: Definitions, topics: Collection[str]) -> list[str]:
+    """Return a warning for each delayed-message exchange whose topic is not among those that are copied."""
+    return [
+        f"the delayed messages of exchange {queue.options.dead_letter_exchange!r} are left out; they belong to the "
+        f"topic {queue.topic}"
+        for queue in holding_queues(definitions)
+        if queue.topic not in topics
+    ]
 
 
 async def read_definitions(read_section: ReadSection) -> Definitions:

@@ -45,6 +45,9 @@ from logcluster.model.errors import InvalidRecord, LogClusterError, NotReady, Un
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.probes import probe
+from logcluster.model.routing.holding import (
+    governing_resource,
+)
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
@@ -243,13 +246,17 @@ class ScheduleDispatcher(Listener):
                     timeline.unload()
 
     def _may_write(self, topic: str, author: str) -> bool:
-        return self._access.author_denial(author, Operation.WRITE_TOPIC, topic, "scheduled record") is None
+        resource = governing_resource(topic)
+        return self._access.author_denial(author, Operation.WRITE_TOPIC, resource, "scheduled record") is None
 
     def _review_denials(self, timeline: Timeline) -> None:
         topic = self._image().topics.get(partition_of_timeline(timeline.name).topic_id)
         if topic is None or not timeline.counts.pending:
             timeline.denied_authors = frozenset()
-        elif any(self._access.author_may(one, Operation.WRITE_TOPIC, topic.name) for one in timeline.denied_authors):
+        elif any(
+            self._access.author_may(one, Operation.WRITE_TOPIC, governing_resource(topic.name))
+            for one in timeline.denied_authors
+        ):
             timeline.retry_denied()
 
     def _look_at(self, item: _Served) -> int:

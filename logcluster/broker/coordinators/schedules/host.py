@@ -92,6 +92,10 @@ class LocalScheduleHost:
             raise ScheduleNotFound("nothing has been scheduled in this cluster")
         return await self._topic.locate(partitions, lambda partition: timeline_name(self._find(partition)[0]))
 
+    def is_deleted(self, named: NamedPartition) -> bool:
+        """Whether the topic with this ID is known to have been deleted."""
+        return named.topic_id in self._image().deleted_topic_ids
+
     def _find(self, named: NamedPartition) -> tuple[TopicIdPartition, TopicImage]:
         topic = self._image().topic_by_name(named.topic)
         if topic is None or named.partition not in topic.partitions:

@@ -112,7 +112,7 @@ class ExchangeEntry(_message.Message):
     virtual_host: _builtins.str
     name: _builtins.str
     type: _builtins.str
-    """direct, fanout, topic or headers."""
+    """direct, fanout, topic, headers, x-consistent-hash or x-delayed-message."""
     is_durable: _builtins.bool
     is_auto_delete: _builtins.bool
     """The exchange is deleted when its last binding is removed."""

@@ -16,15 +16,15 @@ from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_do
 from logcluster.wire.gen.logcluster.v1 import record_pb2 as logcluster_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dlogcluster/v1/schedules.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\"n\n\x1f\x46indScheduleCoordinatorsRequest\x12\x34\n\npartitions\x18\x01 \x03(\x0b\x32 .logcluster.v1.SchedulePartition\x12\x15\n\rexisting_only\x18\x02 \x01(\x08\"G\n\x11SchedulePartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\"\\\n FindScheduleCoordinatorsResponse\x12\x38\n\x0c\x63oordinators\x18\x01 \x03(\x0b\x32\".logcluster.v1.ScheduleCoordinator\"\x87\x01\n\x13ScheduleCoordinator\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\tgrpc_port\x18\x03 \x01(\x05\x12\x11\n\tlane_port\x18\x04 \x01(\x05\x12)\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"~\n\x16ScheduleRecordsRequest\x12\x33\n\tpartition\x18\x01 \x01(\x0b\x32 .logcluster.v1.SchedulePartition\x12/\n\x07records\x18\x02 \x03(\x0b\x32\x1e.logcluster.v1.ScheduledRecord\"[\n\x0fScheduledRecord\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x15\n\rdeliver_at_ms\x18\x02 \x01(\x03\x12%\n\x06record\x18\x03 \x01(\x0b\x32\x15.logcluster.v1.Record\"\x19\n\x17ScheduleRecordsResponse\"|\n\x16\x43\x61ncelSchedulesRequest\x12\x33\n\tpartition\x18\x01 \x01(\x0b\x32 .logcluster.v1.SchedulePartition\x12-\n\tschedules\x18\x02 \x03(\x0b\x32\x1a.logcluster.v1.ScheduleKey\"0\n\x0bScheduleKey\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x15\n\rdeliver_at_ms\x18\x02 \x01(\x03\"E\n\x17\x43\x61ncelSchedulesResponse\x12*\n\x06\x65rrors\x18\x01 \x03(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\xa1\x01\n\x14ListSchedulesRequest\x12\x33\n\tpartition\x18\x01 \x01(\x0b\x32 .logcluster.v1.SchedulePartition\x12)\n\x05\x61\x66ter\x18\x02 \x01(\x0b\x32\x1a.logcluster.v1.ScheduleKey\x12\x13\n\x0bmax_records\x18\x03 \x01(\x05\x12\x14\n\x0cwith_records\x18\x04 \x01(\x08\"W\n\x15ListSchedulesResponse\x12/\n\x07records\x18\x01 \x03(\x0b\x32\x1e.logcluster.v1.ScheduledRecord\x12\r\n\x05\x63ount\x18\x02 \x01(\x03\"8\n\x1f\x46indRecurringCoordinatorRequest\x12\x15\n\rexisting_only\x18\x01 \x01(\x08\"\\\n FindRecurringCoordinatorResponse\x12\x38\n\x0c\x63oordinators\x18\x01 \x03(\x0b\x32\".logcluster.v1.ScheduleCoordinator\"\xfe\x01\n\x1e\x43reateRecurringScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x63ron\x18\x02 \x01(\t\x12\x10\n\x08timezone\x18\x03 \x01(\t\x12\r\n\x05topic\x18\x04 \x01(\t\x12\x10\n\x08topic_id\x18\x05 \x01(\x0c\x12%\n\x06record\x18\x06 \x01(\x0b\x32\x15.logcluster.v1.Record\x12\x30\n\x06missed\x18\x07 \x01(\x0e\x32 .logcluster.v1.MissedOccurrences\x12\x0f\n\x07replace\x18\x08 \x01(\x08\x12\x0f\n\x07version\x18\t \x01(\x03\x12\x12\n\nread_at_ms\x18\n \x01(\x03\"U\n\x1f\x43reateRecurringScheduleResponse\x12\x32\n\x08schedule\x18\x01 \x01(\x0b\x32 .logcluster.v1.RecurringSchedule\"\x96\x02\n\x11RecurringSchedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x63ron\x18\x02 \x01(\t\x12\x10\n\x08timezone\x18\x03 \x01(\t\x12\r\n\x05topic\x18\x04 \x01(\t\x12%\n\x06record\x18\x05 \x01(\x0b\x32\x15.logcluster.v1.Record\x12\x30\n\x06missed\x18\x06 \x01(\x0e\x32 .logcluster.v1.MissedOccurrences\x12\x17\n\x0f\x63reated_version\x18\x07 \x01(\x03\x12\x15\n\rnext_times_ms\x18\x08 \x03(\x03\x12\x15\n\rlast_fired_ms\x18\t \x01(\x03\x12\x13\n\x0b\x66ired_count\x18\n \x01(\x03\x12\x0f\n\x07problem\x18\x0b \x01(\t\"E\n DescribeRecurringScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bwith_record\x18\x02 \x01(\x08\"|\n!DescribeRecurringScheduleResponse\x12\x32\n\x08schedule\x18\x01 \x01(\x0b\x32 .logcluster.v1.RecurringSchedule\x12\x0f\n\x07version\x18\x02 \x01(\x03\x12\x12\n\nread_at_ms\x18\x03 \x01(\x03\"=\n\x1dListRecurringSchedulesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\"g\n\x1eListRecurringSchedulesResponse\x12\x33\n\tschedules\x18\x01 \x03(\x0b\x32 .logcluster.v1.RecurringSchedule\x12\x10\n\x08has_more\x18\x02 \x01(\x08\"G\n\x1e\x44\x65leteRecurringScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0f\x63reated_version\x18\x02 \x01(\x03\"!\n\x1f\x44\x65leteRecurringScheduleResponse*\x8f\x01\n\x11MissedOccurrences\x12\"\n\x1eMISSED_OCCURRENCES_UNSPECIFIED\x10\x00\x12\x1d\n\x19MISSED_OCCURRENCES_LATEST\x10\x01\x12\x1a\n\x16MISSED_OCCURRENCES_ALL\x10\x02\x12\x1b\n\x17MISSED_OCCURRENCES_SKIP\x10\x03\x32\x96\x08\n\x0fScheduleService\x12{\n\x18\x46indScheduleCoordinators\x12..logcluster.v1.FindScheduleCoordinatorsRequest\x1a/.logcluster.v1.FindScheduleCoordinatorsResponse\x12`\n\x0fScheduleRecords\x12%.logcluster.v1.ScheduleRecordsRequest\x1a&.logcluster.v1.ScheduleRecordsResponse\x12`\n\x0f\x43\x61ncelSchedules\x12%.logcluster.v1.CancelSchedulesRequest\x1a&.logcluster.v1.CancelSchedulesResponse\x12Z\n\rListSchedules\x12#.logcluster.v1.ListSchedulesRequest\x1a$.logcluster.v1.ListSchedulesResponse\x12{\n\x18\x46indRecurringCoordinator\x12..logcluster.v1.FindRecurringCoordinatorRequest\x1a/.logcluster.v1.FindRecurringCoordinatorResponse\x12x\n\x17\x43reateRecurringSchedule\x12-.logcluster.v1.CreateRecurringScheduleRequest\x1a..logcluster.v1.CreateRecurringScheduleResponse\x12~\n\x19\x44\x65scribeRecurringSchedule\x12/.logcluster.v1.DescribeRecurringScheduleRequest\x1a\x30.logcluster.v1.DescribeRecurringScheduleResponse\x12u\n\x16ListRecurringSchedules\x12,.logcluster.v1.ListRecurringSchedulesRequest\x1a-.logcluster.v1.ListRecurringSchedulesResponse\x12x\n\x17\x44\x65leteRecurringSchedule\x12-.logcluster.v1.DeleteRecurringScheduleRequest\x1a..logcluster.v1.DeleteRecurringScheduleResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dlogcluster/v1/schedules.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\"n\n\x1f\x46indScheduleCoordinatorsRequest\x12\x34\n\npartitions\x18\x01 \x03(\x0b\x32 .logcluster.v1.SchedulePartition\x12\x15\n\rexisting_only\x18\x02 \x01(\x08\"G\n\x11SchedulePartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\"\\\n FindScheduleCoordinatorsResponse\x12\x38\n\x0c\x63oordinators\x18\x01 \x03(\x0b\x32\".logcluster.v1.ScheduleCoordinator\"\x87\x01\n\x13ScheduleCoordinator\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\tgrpc_port\x18\x03 \x01(\x05\x12\x11\n\tlane_port\x18\x04 \x01(\x05\x12)\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\x8e\x01\n\x16ScheduleRecordsRequest\x12\x33\n\tpartition\x18\x01 \x01(\x0b\x32 .logcluster.v1.SchedulePartition\x12/\n\x07records\x18\x02 \x03(\x0b\x32\x1e.logcluster.v1.ScheduledRecord\x12\x0e\n\x06\x61uthor\x18\x03 \x01(\t\"[\n\x0fScheduledRecord\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x15\n\rdeliver_at_ms\x18\x02 \x01(\x03\x12%\n\x06record\x18\x03 \x01(\x0b\x32\x15.logcluster.v1.Record\"\x19\n\x17ScheduleRecordsResponse\"|\n\x16\x43\x61ncelSchedulesRequest\x12\x33\n\tpartition\x18\x01 \x01(\x0b\x32 .logcluster.v1.SchedulePartition\x12-\n\tschedules\x18\x02 \x03(\x0b\x32\x1a.logcluster.v1.ScheduleKey\"0\n\x0bScheduleKey\x12\n\n\x02id\x18\x01 \x01(\x0c\x12\x15\n\rdeliver_at_ms\x18\x02 \x01(\x03\"E\n\x17\x43\x61ncelSchedulesResponse\x12*\n\x06\x65rrors\x18\x01 \x03(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\xa1\x01\n\x14ListSchedulesRequest\x12\x33\n\tpartition\x18\x01 \x01(\x0b\x32 .logcluster.v1.SchedulePartition\x12)\n\x05\x61\x66ter\x18\x02 \x01(\x0b\x32\x1a.logcluster.v1.ScheduleKey\x12\x13\n\x0bmax_records\x18\x03 \x01(\x05\x12\x14\n\x0cwith_records\x18\x04 \x01(\x08\"W\n\x15ListSchedulesResponse\x12/\n\x07records\x18\x01 \x03(\x0b\x32\x1e.logcluster.v1.ScheduledRecord\x12\r\n\x05\x63ount\x18\x02 \x01(\x03\"8\n\x1f\x46indRecurringCoordinatorRequest\x12\x15\n\rexisting_only\x18\x01 \x01(\x08\"\\\n FindRecurringCoordinatorResponse\x12\x38\n\x0c\x63oordinators\x18\x01 \x03(\x0b\x32\".logcluster.v1.ScheduleCoordinator\"\xfe\x01\n\x1e\x43reateRecurringScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x63ron\x18\x02 \x01(\t\x12\x10\n\x08timezone\x18\x03 \x01(\t\x12\r\n\x05topic\x18\x04 \x01(\t\x12\x10\n\x08topic_id\x18\x05 \x01(\x0c\x12%\n\x06record\x18\x06 \x01(\x0b\x32\x15.logcluster.v1.Record\x12\x30\n\x06missed\x18\x07 \x01(\x0e\x32 .logcluster.v1.MissedOccurrences\x12\x0f\n\x07replace\x18\x08 \x01(\x08\x12\x0f\n\x07version\x18\t \x01(\x03\x12\x12\n\nread_at_ms\x18\n \x01(\x03\"U\n\x1f\x43reateRecurringScheduleResponse\x12\x32\n\x08schedule\x18\x01 \x01(\x0b\x32 .logcluster.v1.RecurringSchedule\"\x96\x02\n\x11RecurringSchedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x63ron\x18\x02 \x01(\t\x12\x10\n\x08timezone\x18\x03 \x01(\t\x12\r\n\x05topic\x18\x04 \x01(\t\x12%\n\x06record\x18\x05 \x01(\x0b\x32\x15.logcluster.v1.Record\x12\x30\n\x06missed\x18\x06 \x01(\x0e\x32 .logcluster.v1.MissedOccurrences\x12\x17\n\x0f\x63reated_version\x18\x07 \x01(\x03\x12\x15\n\rnext_times_ms\x18\x08 \x03(\x03\x12\x15\n\rlast_fired_ms\x18\t \x01(\x03\x12\x13\n\x0b\x66ired_count\x18\n \x01(\x03\x12\x0f\n\x07problem\x18\x0b \x01(\t\"E\n DescribeRecurringScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bwith_record\x18\x02 \x01(\x08\"|\n!DescribeRecurringScheduleResponse\x12\x32\n\x08schedule\x18\x01 \x01(\x0b\x32 .logcluster.v1.RecurringSchedule\x12\x0f\n\x07version\x18\x02 \x01(\x03\x12\x12\n\nread_at_ms\x18\x03 \x01(\x03\"=\n\x1dListRecurringSchedulesRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\"g\n\x1eListRecurringSchedulesResponse\x12\x33\n\tschedules\x18\x01 \x03(\x0b\x32 .logcluster.v1.RecurringSchedule\x12\x10\n\x08has_more\x18\x02 \x01(\x08\"G\n\x1e\x44\x65leteRecurringScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0f\x63reated_version\x18\x02 \x01(\x03\"!\n\x1f\x44\x65leteRecurringScheduleResponse*\x8f\x01\n\x11MissedOccurrences\x12\"\n\x1eMISSED_OCCURRENCES_UNSPECIFIED\x10\x00\x12\x1d\n\x19MISSED_OCCURRENCES_LATEST\x10\x01\x12\x1a\n\x16MISSED_OCCURRENCES_ALL\x10\x02\x12\x1b\n\x17MISSED_OCCURRENCES_SKIP\x10\x03\x32\x96\x08\n\x0fScheduleService\x12{\n\x18\x46indScheduleCoordinators\x12..logcluster.v1.FindScheduleCoordinatorsRequest\x1a/.logcluster.v1.FindScheduleCoordinatorsResponse\x12`\n\x0fScheduleRecords\x12%.logcluster.v1.ScheduleRecordsRequest\x1a&.logcluster.v1.ScheduleRecordsResponse\x12`\n\x0f\x43\x61ncelSchedules\x12%.logcluster.v1.CancelSchedulesRequest\x1a&.logcluster.v1.CancelSchedulesResponse\x12Z\n\rListSchedules\x12#.logcluster.v1.ListSchedulesRequest\x1a$.logcluster.v1.ListSchedulesResponse\x12{\n\x18\x46indRecurringCoordinator\x12..logcluster.v1.FindRecurringCoordinatorRequest\x1a/.logcluster.v1.FindRecurringCoordinatorResponse\x12x\n\x17\x43reateRecurringSchedule\x12-.logcluster.v1.CreateRecurringScheduleRequest\x1a..logcluster.v1.CreateRecurringScheduleResponse\x12~\n\x19\x44\x65scribeRecurringSchedule\x12/.logcluster.v1.DescribeRecurringScheduleRequest\x1a\x30.logcluster.v1.DescribeRecurringScheduleResponse\x12u\n\x16ListRecurringSchedules\x12,.logcluster.v1.ListRecurringSchedulesRequest\x1a-.logcluster.v1.ListRecurringSchedulesResponse\x12x\n\x17\x44\x65leteRecurringSchedule\x12-.logcluster.v1.DeleteRecurringScheduleRequest\x1a..logcluster.v1.DeleteRecurringScheduleResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.v1.schedules_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_MISSEDOCCURRENCES']._serialized_start=2520
-  _globals['_MISSEDOCCURRENCES']._serialized_end=2663
+  _globals['_MISSEDOCCURRENCES']._serialized_start=2537
+  _globals['_MISSEDOCCURRENCES']._serialized_end=2680
   _globals['_FINDSCHEDULECOORDINATORSREQUEST']._serialized_start=104
   _globals['_FINDSCHEDULECOORDINATORSREQUEST']._serialized_end=214
   _globals['_SCHEDULEPARTITION']._serialized_start=216
@@ -33,44 +33,44 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FINDSCHEDULECOORDINATORSRESPONSE']._serialized_end=381
   _globals['_SCHEDULECOORDINATOR']._serialized_start=384
   _globals['_SCHEDULECOORDINATOR']._serialized_end=519
-  _globals['_SCHEDULERECORDSREQUEST']._serialized_start=521
-  _globals['_SCHEDULERECORDSREQUEST']._serialized_end=647
-  _globals['_SCHEDULEDRECORD']._serialized_start=649
-  _globals['_SCHEDULEDRECORD']._serialized_end=740
-  _globals['_SCHEDULERECORDSRESPONSE']._serialized_start=742
-  _globals['_SCHEDULERECORDSRESPONSE']._serialized_end=767
-  _globals['_CANCELSCHEDULESREQUEST']._serialized_start=769
-  _globals['_CANCELSCHEDULESREQUEST']._serialized_end=893
-  _globals['_SCHEDULEKEY']._serialized_start=895
-  _globals['_SCHEDULEKEY']._serialized_end=943
-  _globals['_CANCELSCHEDULESRESPONSE']._serialized_start=945
-  _globals['_CANCELSCHEDULESRESPONSE']._serialized_end=1014
-  _globals['_LISTSCHEDULESREQUEST']._serialized_start=1017
-  _globals['_LISTSCHEDULESREQUEST']._serialized_end=1178
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=1180
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=1267
-  _globals['_FINDRECURRINGCOORDINATORREQUEST']._serialized_start=1269
-  _globals['_FINDRECURRINGCOORDINATORREQUEST']._serialized_end=1325
-  _globals['_FINDRECURRINGCOORDINATORRESPONSE']._serialized_start=1327
-  _globals['_FINDRECURRINGCOORDINATORRESPONSE']._serialized_end=1419
-  _globals['_CREATERECURRINGSCHEDULEREQUEST']._serialized_start=1422
-  _globals['_CREATERECURRINGSCHEDULEREQUEST']._serialized_end=1676
-  _globals['_CREATERECURRINGSCHEDULERESPONSE']._serialized_start=1678
-  _globals['_CREATERECURRINGSCHEDULERESPONSE']._serialized_end=1763
-  _globals['_RECURRINGSCHEDULE']._serialized_start=1766
-  _globals['_RECURRINGSCHEDULE']._serialized_end=2044
-  _globals['_DESCRIBERECURRINGSCHEDULEREQUEST']._serialized_start=2046
-  _globals['_DESCRIBERECURRINGSCHEDULEREQUEST']._serialized_end=2115
-  _globals['_DESCRIBERECURRINGSCHEDULERESPONSE']._serialized_start=2117
-  _globals['_DESCRIBERECURRINGSCHEDULERESPONSE']._serialized_end=2241
-  _globals['_LISTRECURRINGSCHEDULESREQUEST']._serialized_start=2243
-  _globals['_LISTRECURRINGSCHEDULESREQUEST']._serialized_end=2304
-  _globals['_LISTRECURRINGSCHEDULESRESPONSE']._serialized_start=2306
-  _globals['_LISTRECURRINGSCHEDULESRESPONSE']._serialized_end=2409
-  _globals['_DELETERECURRINGSCHEDULEREQUEST']._serialized_start=2411
-  _globals['_DELETERECURRINGSCHEDULEREQUEST']._serialized_end=2482
-  _globals['_DELETERECURRINGSCHEDULERESPONSE']._serialized_start=2484
-  _globals['_DELETERECURRINGSCHEDULERESPONSE']._serialized_end=2517
-  _globals['_SCHEDULESERVICE']._serialized_start=2666
-  _globals['_SCHEDULESERVICE']._serialized_end=3712
+  _globals['_SCHEDULERECORDSREQUEST']._serialized_start=522
+  _globals['_SCHEDULERECORDSREQUEST']._serialized_end=664
+  _globals['_SCHEDULEDRECORD']._serialized_start=666
+  _globals['_SCHEDULEDRECORD']._serialized_end=757
+  _globals['_SCHEDULERECORDSRESPONSE']._serialized_start=759
+  _globals['_SCHEDULERECORDSRESPONSE']._serialized_end=784
+  _globals['_CANCELSCHEDULESREQUEST']._serialized_start=786
+  _globals['_CANCELSCHEDULESREQUEST']._serialized_end=910
+  _globals['_SCHEDULEKEY']._serialized_start=912
+  _globals['_SCHEDULEKEY']._serialized_end=960
+  _globals['_CANCELSCHEDULESRESPONSE']._serialized_start=962
+  _globals['_CANCELSCHEDULESRESPONSE']._serialized_end=1031
+  _globals['_LISTSCHEDULESREQUEST']._serialized_start=1034
+  _globals['_LISTSCHEDULESREQUEST']._serialized_end=1195
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=1197
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=1284
+  _globals['_FINDRECURRINGCOORDINATORREQUEST']._serialized_start=1286
+  _globals['_FINDRECURRINGCOORDINATORREQUEST']._serialized_end=1342
+  _globals['_FINDRECURRINGCOORDINATORRESPONSE']._serialized_start=1344
+  _globals['_FINDRECURRINGCOORDINATORRESPONSE']._serialized_end=1436
+  _globals['_CREATERECURRINGSCHEDULEREQUEST']._serialized_start=1439
+  _globals['_CREATERECURRINGSCHEDULEREQUEST']._serialized_end=1693
+  _globals['_CREATERECURRINGSCHEDULERESPONSE']._serialized_start=1695
+  _globals['_CREATERECURRINGSCHEDULERESPONSE']._serialized_end=1780
+  _globals['_RECURRINGSCHEDULE']._serialized_start=1783
+  _globals['_RECURRINGSCHEDULE']._serialized_end=2061
+  _globals['_DESCRIBERECURRINGSCHEDULEREQUEST']._serialized_start=2063
+  _globals['_DESCRIBERECURRINGSCHEDULEREQUEST']._serialized_end=2132
+  _globals['_DESCRIBERECURRINGSCHEDULERESPONSE']._serialized_start=2134
+  _globals['_DESCRIBERECURRINGSCHEDULERESPONSE']._serialized_end=2258
+  _globals['_LISTRECURRINGSCHEDULESREQUEST']._serialized_start=2260
+  _globals['_LISTRECURRINGSCHEDULESREQUEST']._serialized_end=2321
+  _globals['_LISTRECURRINGSCHEDULESRESPONSE']._serialized_start=2323
+  _globals['_LISTRECURRINGSCHEDULESRESPONSE']._serialized_end=2426
+  _globals['_DELETERECURRINGSCHEDULEREQUEST']._serialized_start=2428
+  _globals['_DELETERECURRINGSCHEDULEREQUEST']._serialized_end=2499
+  _globals['_DELETERECURRINGSCHEDULERESPONSE']._serialized_start=2501
+  _globals['_DELETERECURRINGSCHEDULERESPONSE']._serialized_end=2534
+  _globals['_SCHEDULESERVICE']._serialized_start=2683
+  _globals['_SCHEDULESERVICE']._serialized_end=3729
 # @@protoc_insertion_point(module_scope)

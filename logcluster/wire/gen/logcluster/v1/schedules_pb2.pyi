@@ -156,6 +156,9 @@ class ScheduleRecordsRequest(_message.Message):
 
     PARTITION_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
+    author: _builtins.str
+    """Used between brokers: on whose behalf the records are scheduled. It is ignored for clients."""
     @_builtins.property
     def partition(self) -> Global___SchedulePartition: ...
     @_builtins.property
@@ -165,10 +168,11 @@ class ScheduleRecordsRequest(_message.Message):
         *,
         partition: Global___SchedulePartition | None = ...,
         records: _abc.Iterable[Global___ScheduledRecord] | None = ...,
+        author: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "partition", b"partition", "records", b"records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
