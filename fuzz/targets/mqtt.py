@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 from fuzz.mqtt_rig import FORBIDDEN, decode_all, mqtt_rig
 from fuzz.target import CHUNK_SIZES_BYTES, Target, in_loop
 from logcluster.core.mqtt.codec import packets as p
-from logcluster.core.mqtt.codec.decoding import decode, decode_publication, publication_of
+from logcluster.core.mqtt.codec.decoding import decode, decode_publication, protocol_version, publication_of
 from logcluster.core.mqtt.codec.encoding import encode, encode_entry
 from logcluster.core.mqtt.codec.fields import locate
 from logcluster.core.mqtt.codec.properties import Property
@@ -70,7 +70,7 @@ def read_packet(data: bytes) -> None:
         return
     packet = _unless_refused(lambda: decode(first, data, *bounds, version))
     if packet is not None:
-        own_version = data[bounds[0] + 6] if isinstance(packet, p.Connect) else version
+        own_version = protocol_version(data, *bounds) if isinstance(packet, p.Connect) else version
         assert decode_all(encode(packet, own_version), own_version) == [packet]
     if first >> 4 != p.PUBLISH:
         return

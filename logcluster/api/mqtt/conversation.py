@@ -25,7 +25,7 @@ from logcluster.core.mqtt.codec.packets import PUBACK, PUBCOMP, PUBLISH, PUBREC,
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
-from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX, TOPIC_LIMIT
+from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX, TOPIC_LIMIT, is_bridge_state
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB, MIB
@@ -238,7 +238,9 @@ class Conversation:
         try:
             outcome = self._session.publish(publication, packet_id)
         except MqttError as error:
-            self._refuse(publication.qos, packet_id, error)
+            # A bridge does not wait for the acknowledgement of its state, and works without that topic.
+            is_optional = terms.version != V5 and is_bridge_state(publication.topic)
+            self._refuse(0 if is_optional else publication.qos, packet_id, error)
         else:
             run = runs[-1] if runs and runs[-1].outcome is outcome else self._run_of(outcome)
             if packet_id:
@@ -299,7 +301,8 @@ class Conversation:
         session, terms = self._session, self._terms
         try:
             if isinstance(packet, p.Subscribe):
-                response = terms.filter_ack(p.SUBACK, packet.packet_id, await session.subscribe(packet.subscriptions))
+                results = await session.subscribe(terms.subscriptions(packet))
+                response = terms.filter_ack(p.SUBACK, packet.packet_id, results)
             else:
                 reasons = await session.unsubscribe(packet.topic_filters)
                 response = terms.filter_ack(p.UNSUBACK, packet.packet_id, reasons)

@@ -10,16 +10,19 @@ from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.decoding import publication_of
 from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.codec.fields import PACKET_BYTES_MAX
-from logcluster.core.mqtt.codec.packets import V3, V5
+from logcluster.core.mqtt.codec.packets import V3, V5, V31
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.messages import DISALLOWED
 from logcluster.core.mqtt.reasons import MqttError, Reason
-from logcluster.core.mqtt.requests import CLIENT_ID_BYTES_MAX, NEVER_EXPIRES, SessionRequest, Will
+from logcluster.core.mqtt.requests import CLIENT_ID_BYTES_MAX, NEVER_EXPIRES, SessionRequest, Subscription, Will
+from logcluster.core.mqtt.topics import SHARE_PREFIX, is_bridge_state
 from logcluster.model.limits import KIB
 
 CONNECT_BYTES_MAX: Final = 32 * KIB
 TOPIC_ALIASES_MAX: Final = 64
 REASON_CHARACTERS_MAX: Final = 512
+BRIDGE_RECEIVE_MAX: Final = 20
+"""mosquitto's default, which it cannot state before MQTT 5. It may acknowledge and drop QoS 2 messages beyond it."""
 
 _SUBSTITUTES: Final = {
     Reason.SERVER_UNAVAILABLE: Reason.SERVER_BUSY,
@@ -57,6 +60,16 @@ class Terms(NamedTuple):
     send_bytes_max: int = PACKET_BYTES_MAX
     takes_reasons: bool = True
     expiry_s: int = 0
+    has_bridge_flag: bool = False
+
+    def subscriptions(self, packet: p.Subscribe) -> Sequence[Subscription]:
+        """Before MQTT 5, the bridge flag stands for the options No Local and Retain As Published."""
+        if not self.has_bridge_flag or self.version == V5:
+            return packet.subscriptions
+        return [
+            one._replace(no_local=not one.topic_filter.startswith(SHARE_PREFIX), retain_as_published=True)
+            for one in packet.subscriptions
+        ]
 
     def acceptance(self, assigned_id: str | None, *, is_present: bool, expiry_s: int | None) -> bytes:
         """Return CONNACK. An `expiry_s` of None takes as much space as any other interval may."""
@@ -69,7 +82,7 @@ class Terms(NamedTuple):
             properties[Property.SESSION_EXPIRY] = expiry_s or 0
         if assigned_id is not None:
             properties[Property.ASSIGNED_CLIENT_IDENTIFIER] = assigned_id
-        return encode(p.ConnAck(is_present, 0, properties), self.version)
+        return encode(p.ConnAck(is_present and self.version != V31, 0, properties), self.version)
 
     def refusal(self, error: MqttError) -> bytes:
         """Return the CONNACK that refuses a connection, or nothing if there is none for this error."""
@@ -123,7 +136,7 @@ def _allowed(kind: int, reason: int) -> int:
 
 def terms_of(connect: p.Connect, version: int, settings: MqttSection) -> Terms:
     properties = connect.properties
-    is_kept = version == V3 and not connect.clean_start
+    is_kept = version != V5 and not connect.clean_start
     return Terms(
         version,
         packet_bytes_max=settings.packet_bytes_max,
@@ -131,6 +144,7 @@ def terms_of(connect: p.Connect, version: int, settings: MqttSection) -> Terms:
         send_bytes_max=properties.get(Property.MAXIMUM_PACKET_SIZE, PACKET_BYTES_MAX),
         takes_reasons=bool(properties.get(Property.REQUEST_PROBLEM_INFORMATION, 1)),
         expiry_s=NEVER_EXPIRES if is_kept else properties.get(Property.SESSION_EXPIRY, 0),
+        has_bridge_flag=connect.has_bridge_flag,
     )
 
 
@@ -145,7 +159,7 @@ def session_request(connect: p.Connect, terms: Terms, assigned_id: str | None) -
         raise MqttError(Reason.BAD_AUTHENTICATION_METHOD, message)
     if len(connect.client_id.encode()) > CLIENT_ID_BYTES_MAX:
         raise MqttError(Reason.CLIENT_IDENTIFIER_NOT_VALID, f"the client ID is longer than {CLIENT_ID_BYTES_MAX} bytes")
-    if terms.version == V3 and not connect.client_id and not connect.clean_start:
+    if terms.version != V5 and not connect.client_id and not connect.clean_start:
         raise MqttError(Reason.CLIENT_IDENTIFIER_NOT_VALID, "a persistent session needs a client ID")
     if terms.send_bytes_max < KIB and terms.send_bytes_max < len(
         terms.acceptance(assigned_id, is_present=False, expiry_s=None)
@@ -154,5 +168,8 @@ def session_request(connect: p.Connect, terms: Terms, assigned_id: str | None) -
     will = None
     if connect.will is not None:
         will = Will(publication_of(connect.will), connect.will.properties.get(Property.WILL_DELAY, 0))
-    receive_max = connect.properties.get(Property.RECEIVE_MAXIMUM, 65_535)
-    return SessionRequest(connect.clean_start, terms.expiry_s, receive_max, will)
+    # With MQTT 5, mosquitto 2.0 sends neither the bridge flag nor an expiry interval for its persistent session.
+    is_bridge = connect.has_bridge_flag or (will is not None and is_bridge_state(will.publication.topic))
+    is_kept = is_bridge and not connect.clean_start and Property.SESSION_EXPIRY not in connect.properties
+    receive_max = connect.properties.get(Property.RECEIVE_MAXIMUM, BRIDGE_RECEIVE_MAX if is_bridge else 65_535)
+    return SessionRequest(connect.clean_start, NEVER_EXPIRES if is_kept else terms.expiry_s, receive_max, will)

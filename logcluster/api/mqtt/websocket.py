@@ -18,7 +18,7 @@ from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.model.limits import KIB
 
 FIRST_BYTE: Final = ord("G")
-SUBPROTOCOL: Final = "mqtt"
+SUBPROTOCOLS: Final = ("mqtt", "mqttv3.1")
 REQUEST_BYTES_MAX: Final = 16 * KIB
 PIECE_BYTES: Final = 2 * KIB
 """So much is decoded at once. It may contain hundreds of frames."""
@@ -106,13 +106,13 @@ class WebSocket:
         del self.received[:size]
         if not isinstance(request, events.Request):
             raise self._refuse("400 Bad Request", "this port serves MQTT, over TCP or WebSocket version 13")
-        if SUBPROTOCOL not in request.subprotocols:
-            raise self._refuse("400 Bad Request", f"the WebSocket subprotocol must be {SUBPROTOCOL}")
+        if not (offered := [name for name in SUBPROTOCOLS if name in request.subprotocols]):
+            raise self._refuse("400 Bad Request", "the WebSocket subprotocol must be mqtt")
         for name, value in request.extra_headers:
             if name == b"origin" and not is_allowed(origin := value.decode("latin-1"), request.host, self._origins):
                 message = f"the origin {origin[:100]!a} is not in mqtt.websocket_origins"
                 raise self._refuse("403 Forbidden", message, Reason.NOT_AUTHORIZED)
-        self._respond(handshake.send(events.AcceptConnection(SUBPROTOCOL)))
+        self._respond(handshake.send(events.AcceptConnection(offered[0])))
         self._frames = Connection(ConnectionType.SERVER)
 
     def _refuse(self, status: str, message: str, reason: Reason = Reason.PROTOCOL_ERROR) -> MqttError:

@@ -30,7 +30,7 @@ from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import SessionRequest, Subscription, belongs_to
 from logcluster.core.mqtt.session import SHARE_ID_PREFIX
-from logcluster.core.mqtt.topics import split_share
+from logcluster.core.mqtt.topics import is_bridge_state, split_share
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB
@@ -109,7 +109,10 @@ class MqttRequests:
         attachment.receiver = receiver
         return MqttSession(self, caller, attachment, is_present=is_present, expiry_s=request.expiry_s)
 
-    def _will(self, caller: Caller, publication: Publication) -> LogMessage:
+    def _will(self, caller: Caller, publication: Publication) -> LogMessage | None:
+        topic = publication.topic
+        if is_bridge_state(topic) and not self.access.may(caller, Operation.PUBLISH_MQTT, topic.decode()):
+            return None  # bridges have this will by default, and an ACL on `#` does not cover it
         return self.log_message(self.authorize(caller, publication, is_will=True).target, publication, caller)
 
     def authorize(self, caller: Caller, publication: Publication, *, is_will: bool = False) -> Route:

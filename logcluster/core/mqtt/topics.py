@@ -14,7 +14,8 @@ TOPIC_BYTES_MAX: Final = 4_096
 LEVELS_MAX: Final = 64
 TOPIC_LIMIT: Final = "mqtt_topic_length"
 SHARE_PREFIX: Final = b"$share/"
-SYSTEM_PREFIX: Final = b"$SYS"
+_BRIDGES: Final = b"$SYS/broker/connection"
+_ONLY_BRIDGES: Final = "is under $SYS, which has only $SYS/broker/connection/+/state"
 
 
 def _text_problem(text: bytes) -> str | None:
@@ -26,9 +27,16 @@ def _text_problem(text: bytes) -> str | None:
         return f"has more than {LEVELS_MAX} levels"
     if not is_text(text):
         return "is not valid UTF-8, or contains a control character"
-    if text.partition(b"/")[0] == SYSTEM_PREFIX:
-        return "is under $SYS, which is not supported"
     return None
+
+
+def _is_system(text: bytes) -> bool:
+    return text.partition(b"/")[0] == b"$SYS"
+
+
+def is_bridge_state(topic: bytes) -> bool:
+    """Whether a bridge reports on this topic that it is connected. Nothing else under `$SYS` can be published."""
+    return topic.startswith(_BRIDGES + b"/") and topic.endswith(b"/state")
 
 
 def _exceeded_limit(text: bytes) -> str | None:
@@ -41,6 +49,8 @@ def name_problem(topic: bytes) -> str | None:
         return "contains a wildcard"
     if topic.startswith(SHARE_PREFIX):
         return "starts with $share/"
+    if _is_system(topic) and not is_bridge_state(topic):
+        return _ONLY_BRIDGES
     return _text_problem(topic)
 
 
@@ -57,6 +67,8 @@ def check_filter(topic_filter: bytes) -> None:
         problem = "must not start with $share/"
     if problem is None and has_wildcard(topic_filter):
         problem = mqtt_wildcard_problem(topic_filter.decode())
+    if problem is None and _is_system(topic_filter) and not matches(b"/".join(topic_filter.split(b"/")[:3]), _BRIDGES):
+        problem = _ONLY_BRIDGES
     if problem is not None:
         raise MqttError(Reason.TOPIC_FILTER_INVALID, f"the topic filter {problem}", _exceeded_limit(topic_filter))
 
@@ -72,6 +84,8 @@ def split_share(text: bytes) -> tuple[bytes | None, bytes]:
         name, _, text = text[len(SHARE_PREFIX) :].partition(b"/")
         if has_wildcard(name) or _text_problem(name) is not None:
             raise MqttError(Reason.TOPIC_FILTER_INVALID, "the share name is empty, too long or contains a wildcard")
+        if _is_system(text):  # older brokers could not serve it
+            raise MqttError(Reason.TOPIC_FILTER_INVALID, "topics under $SYS cannot be shared")
     check_filter(text)
     return name, text
 
@@ -120,6 +134,8 @@ class TopicMap(NamedTuple):
                 if not separator:
                     raise ValueError(f"{rule!r} is not of the form FILTER=TOPIC")
                 check_filter(topic_filter.encode())
+                if _is_system(topic_filter.encode()):  # older brokers could not read the setting
+                    raise ValueError("topics under $SYS cannot be mapped")
                 rules.append((topic_filter.encode(), topic))
             parsed = cls(default, tuple(rules))
             for topic in parsed.topics:

@@ -7,9 +7,7 @@ That nothing arrives is shown by a later message on the same topic, which must b
 
 from __future__ import annotations
 
-import shutil
 import socket
-import subprocess
 import time
 import uuid
 from collections.abc import Iterator
@@ -25,6 +23,7 @@ from logcluster.core.mqtt.codec.packets import V3, V5
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.requests import SEND_IF_NEW, SEND_NEVER, Subscription
 from logcluster.testing import InProcessCluster
+from tests.support.mosquitto import mosquitto
 from tests.support.mqtt_socket import MqttSocket, mqtt_socket
 
 pytestmark = pytest.mark.small
@@ -55,24 +54,8 @@ def ports(request: pytest.FixtureRequest) -> Iterator[list[int]]:
         with InProcessCluster(mqtt=True) as cluster:
             yield [urlsplit(url).port or 0 for url in cluster.mqtt_urls]
         return
-    if (program := shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")) is None:
-        pytest.skip("mosquitto is not installed")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    # Without a configuration file, it listens only on loopback.
-    with subprocess.Popen([program, "-p", str(port)], stderr=subprocess.DEVNULL) as process:
-        try:
-            while not is_listening(port):
-                assert process.poll() is None, "mosquitto has exited"
-                time.sleep(0.05)
-            yield [port]
-        finally:
-            process.terminate()
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+    with mosquitto() as port:
+        yield [port]
 
 
 class Scene:

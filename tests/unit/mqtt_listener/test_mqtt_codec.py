@@ -87,7 +87,17 @@ def packets(version: int) -> st.SearchStrategy[Any]:
     return st.one_of(
         messages(version),
         subscribes(version),
-        st.builds(p.Connect, TEXTS, st.booleans(), IDS, user_name, password, st.none() | will, of(p.CONNECT)),
+        st.builds(
+            p.Connect,
+            TEXTS,
+            st.booleans(),
+            IDS,
+            user_name,
+            password,
+            st.none() | will,
+            of(p.CONNECT),
+            st.just(False) if version == V5 else st.booleans(),
+        ),
         st.builds(p.ConnAck, st.just(False), reasons_of(p.CONNACK, version), of(p.CONNACK)),
         st.builds(p.Unsubscribe, IDS, st.tuples(TOPICS, TOPICS), of(p.UNSUBSCRIBE)),
         st.sampled_from((p.Notice(p.PINGREQ), p.Notice(p.PINGRESP), p.ConnAck(True))),

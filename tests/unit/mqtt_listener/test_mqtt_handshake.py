@@ -18,7 +18,7 @@ from logcluster.broker.authentication.identity import Identity
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.encoding import encode
-from logcluster.core.mqtt.codec.packets import V3, V5
+from logcluster.core.mqtt.codec.packets import V3, V5, V31
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.reasons import MqttError, Reason
@@ -72,7 +72,7 @@ async def test_connect_becomes_a_session_request_in_both_versions(rig: Rig) -> N
 @pytest.mark.parametrize(
     ("version", "first", "codes"),
     [
-        (V3, b"\x10\x0f\x00\x06MQIsdp\x03\x02\x00\x00\x00\x01a", [1]),
+        (V3, b"\x10\x0f\x00\x06MQIsdp\x04\x02\x00\x00\x00\x01a", [1]),
         (V3, b"\x10\x0d\x00\x04MQTT\x06\x02\x00\x00\x00\x01a", [1]),
         (V3, b"\x10\x0d\x00\x04MQTX\x04\x02\x00\x00\x00\x01a", []),
         (V3, b"\x10\x0d\x00\x04MQTT\x04\x03\x00\x00\x00\x01a", []),
@@ -117,6 +117,27 @@ async def test_a_refused_session_gets_a_code_that_connack_allows(
     assert connack.reason == new_code
     assert connack.properties[Property.REASON_STRING].startswith("no??xx")
     assert rig.context.totals.errors[reason] == 2
+
+
+async def test_mqtt_3_1_has_its_own_looser_rules(rig: Rig) -> None:
+    wire = rig.wire(V31)
+    # The flags announce a user name, a password and the QoS of a will, and none of them follows.
+    assert await wire.send(b"\x10\x0f\x00\x06MQIsdp\x03\xc8\x00\x00\x00\x01a") == [p.ConnAck(is_present=False)]
+    assert rig.sessions.opened[0].request == SessionRequest(False, NEVER_EXPIRES)
+    repeated_subscribe = b"\x8a\x06\x00\x07\x00\x01a\x01"
+    assert await wire.send(repeated_subscribe) == [p.FilterAck(p.SUBACK, 7, (1,))]
+
+
+async def test_a_bridge_gets_what_mosquitto_expects_unless_it_says_otherwise(rig: Rig) -> None:
+    bridge = p.Connect("a", False, will=p.Publish(b"$SYS/broker/connection/a/state", b"0"))
+    for version, connect, expected in [
+        (V3, p.Connect("a", has_bridge_flag=True), (0, 20)),
+        (V5, bridge, (NEVER_EXPIRES, 20)),
+        (V5, bridge._replace(clean_start=True), (0, 20)),
+        (V5, bridge._replace(properties={Property.SESSION_EXPIRY: 0, Property.RECEIVE_MAXIMUM: 99}), (0, 99)),
+    ]:
+        request = (await rig.open(version, connect))[1].request
+        assert (request.expiry_s, request.receive_max) == expected
 
 
 async def test_an_unexpected_error_closes_one_connection_and_keeps_its_text(rig: Rig) -> None:

@@ -48,7 +48,8 @@ def test_the_filter_tree_and_paho_agree_with_matching_one_by_one(
 @pytest.mark.parametrize(
     "text",
     [
-        *(b"", b"a#", b"#/a", b"a/+b", b"\xff", b"$SYS/#", b"$share/g", b"$share//a", b"$share/+/a", b"$share/g/#/a"),
+        *(b"", b"a#", b"#/a", b"a/+b", b"\xff", b"$SYS/a", b"$share/g", b"$share//a", b"$share/+/a", b"$share/g/#/a"),
+        b"$share/g/$SYS/#",
         pytest.param(b"/" * LEVELS_MAX, id="deep"),
         pytest.param(b"a" * (TOPIC_BYTES_MAX + 1), id="long"),
     ],

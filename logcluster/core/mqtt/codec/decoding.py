@@ -7,7 +7,7 @@ from typing import Final
 
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.fields import Cursor, malformed, violation
-from logcluster.core.mqtt.codec.packets import NO_PROPERTIES, V3, V5, PropertyMap
+from logcluster.core.mqtt.codec.packets import NO_PROPERTIES, V5, V31, PropertyMap
 from logcluster.core.mqtt.codec.properties import WILL, Property, message_properties, read_properties
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.reasons import MqttError, Reason
@@ -22,23 +22,24 @@ _new: Final = tuple.__new__
 
 
 def protocol_version(data: bytes, start: int, end: int) -> int:
-    """Return `V3` or `V5` for the body of a CONNECT packet, of which only the beginning is needed.
+    """Return `V31`, `V3` or `V5` for the body of a CONNECT packet, of which only the beginning is needed.
 
     Raises:
         MqttError: `UNSUPPORTED_PROTOCOL_VERSION` for another version of MQTT.
     """
-    return _version(Cursor(data, start, min(end, len(data))))
+    return _version(Cursor(data, start, min(end, len(data))))[0]
 
 
-def _version(cursor: Cursor) -> int:
+def _version(cursor: Cursor) -> tuple[int, bool]:
+    """Also return whether the bridge flag is set."""
     name, level = cursor.binary(), cursor.byte()
-    if name not in (b"MQTT", b"MQIsdp"):
+    if name not in p.PROTOCOL_NAMES.values():
         raise malformed("the protocol name is not MQTT")
-    if name != b"MQTT" or level not in (V3, V5):
+    if name != p.PROTOCOL_NAMES.get(version := level & ~p.BRIDGE_FLAG):
         raise MqttError(
             Reason.UNSUPPORTED_PROTOCOL_VERSION, f"protocol level {level} is not supported; use MQTT 3.1.1 or 5"
         )
-    return level
+    return version, version != level
 
 
 def decode_publication(first: int, data: bytes, start: int, end: int, version: int) -> tuple[Publication, int, int]:
@@ -80,7 +81,7 @@ def decode(first: int, data: bytes, start: int, end: int, version: int) -> p.Pac
         return _publish(first, cursor, version)
     if not kind or (kind == p.AUTH and version != V5):
         raise malformed(f"packet type {kind} is reserved")
-    if first != p.FIRST_BYTES[kind]:
+    if first != p.FIRST_BYTES[kind] and version != V31:  # MQTT 3.1 sets DUP on any packet that it repeats
         raise malformed(f"packet type {kind} has the wrong flags")
     packet: p.Packet
     if kind == p.CONNECT:
@@ -135,7 +136,7 @@ def _publish(first: int, cursor: Cursor, version: int) -> p.Publish:
     qos, dup = first >> 1 & 3, bool(first & 8)
     if qos == 3:
         raise malformed("the QoS is 3")
-    if dup and not qos:
+    if dup and not qos and version != V31:
         raise malformed("a message with QoS 0 has the DUP flag")
     topic = _topic_name(cursor)
     packet_id = _packet_id(cursor) if qos else 0
@@ -149,13 +150,13 @@ def _publish(first: int, cursor: Cursor, version: int) -> p.Publish:
 
 
 def _connect(cursor: Cursor) -> p.Connect:
-    version, flags, keep_alive_s = _version(cursor), cursor.byte(), cursor.two_bytes()
+    (version, has_bridge_flag), flags, keep_alive_s = _version(cursor), cursor.byte(), cursor.two_bytes()
     has_will, will_qos = flags & 0x04, flags >> 3 & 3
     if flags & 0x01:
         raise malformed("the reserved flag of CONNECT is set")
-    if will_qos == 3 or (flags & 0x38 and not has_will):
+    if will_qos == 3 or (flags & 0x38 and not has_will and version != V31):
         raise malformed("the will flags are not valid")
-    if version == V3 and flags & 0xC0 == 0x40:
+    if version != V5 and flags & 0xC0 == 0x40:
         raise malformed("there is a password without a user name")
     properties = _properties(cursor, p.CONNECT, version)
     if Property.AUTHENTICATION_DATA in properties and Property.AUTHENTICATION_METHOD not in properties:
@@ -166,9 +167,10 @@ def _connect(cursor: Cursor) -> p.Connect:
         if not (topic := _topic_name(cursor)):
             raise MqttError(Reason.TOPIC_NAME_INVALID, "the will topic is empty")
         will = p.Publish(topic, cursor.binary(), will_qos, retain=bool(flags & 0x20), properties=will_properties)
-    user_name = cursor.text() if flags & 0x80 else None
-    password = cursor.binary() if flags & 0x40 else None
-    return p.Connect(client_id, bool(flags & 0x02), keep_alive_s, user_name, password, will, properties)
+    # MQTT 3.1 allows these flags without their fields.
+    user_name = cursor.text() if flags & 0x80 and (cursor.has_more or version != V31) else None
+    password = cursor.binary() if flags & 0x40 and (cursor.has_more or version != V31) else None
+    return p.Connect(client_id, bool(flags & 0x02), keep_alive_s, user_name, password, will, properties, has_bridge_flag)
 
 
 def _connack(cursor: Cursor, version: int) -> p.ConnAck:

@@ -97,5 +97,6 @@ def _connect(packet: p.Connect, version: int) -> bytes:
         if field is not None:
             flags |= flag
             payload += sized(field)
-    head = sized(b"MQTT") + bytes((version, flags)) + packet.keep_alive_s.to_bytes(2)
+    level = version | p.BRIDGE_FLAG if packet.has_bridge_flag else version
+    head = sized(p.PROTOCOL_NAMES[version]) + bytes((level, flags)) + packet.keep_alive_s.to_bytes(2)
     return head + _properties(packet.properties, version) + payload

@@ -8,9 +8,14 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from logcluster.core.mqtt.requests import Subscription
 
+V31: Final = 3
+"""The protocol level of MQTT 3.1. It has the packets of 3.1.1, with fewer rules."""
 V3: Final = 4
 """The protocol level of MQTT 3.1.1."""
 V5: Final = 5
+PROTOCOL_NAMES: Final = {V31: b"MQIsdp", V3: b"MQTT", V5: b"MQTT"}
+BRIDGE_FLAG: Final = 0x80
+"""In the protocol level. It is an extension by which mosquitto and other brokers identify their bridges."""
 
 CONNECT: Final = 1
 CONNACK: Final = 2
@@ -74,6 +79,7 @@ class Connect(NamedTuple):
     password: bytes | None = None
     will: Publish | None = None
     properties: PropertyMap = NO_PROPERTIES
+    has_bridge_flag: bool = False
 
 
 class ConnAck(NamedTuple):
