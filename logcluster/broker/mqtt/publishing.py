@@ -19,6 +19,7 @@ from logcluster.broker.relay.ports import Confirmation
 from logcluster.broker.relay.publishing import Publisher
 from logcluster.core.metadata.feature_levels import MQTT_FENCING_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.mqtt.messages import QOS_HEADER
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.relay.outbox import EPOCH_MAX, Identity
 from logcluster.core.rights.pools import Pool
@@ -137,6 +138,14 @@ class FencedPublisher:
             self._set_identity(identity._replace(epoch=identity.epoch + 1))
         elif identity == self._identity:
             self.close()
+
+    def on_given_up(self, failed: Iterable[Confirmation], error: LogClusterError) -> None:
+        """End the connections that must resend messages, before they can publish later ones."""
+        for confirmation in failed:
+            for sender, _, message, _ in self._unconfirmed[confirmation].items:
+                sender.is_in_doubt = True
+                if not sender.has_ended and (QOS_HEADER, b"0") not in message.headers:
+                    sender.on_end(MqttError(Reason.SERVER_UNAVAILABLE, error.message))
 
     def _backlog_of(self, sender: SessionAttachment) -> _Group:
         if sender not in self._backlogs:

@@ -76,6 +76,9 @@ class Epochs(Protocol):
     def on_spent(self, identity: Identity, unstored: Iterable[Confirmation]) -> None:
         """A queue needs a later identity. Its batches are dropped, and their confirmations never complete."""
 
+    def on_given_up(self, failed: Iterable[Confirmation], error: LogClusterError) -> None:
+        """A batch has an unknown outcome, and all later ones of its queue fail with it."""
+
 
 class _Line:
     """The outbox of one queue, and what waits for it."""
@@ -377,7 +380,16 @@ class Publisher:
         if is_in_doubt and self._is_deleted(line):
             self._remove(line, None)
             return
-        self._confirm(line, self._release(outbox.resolve(self._clock.monotonic_ms())))
+        batches = self._release(outbox.resolve(self._clock.monotonic_ms()))
+        if self._epochs is not None:
+            for batch in batches:
+                if batch.error is not None and not batch.error.definite:
+                    # Its messages will be sent again, and later ones must not overtake them.
+                    batches += self._discard(line, batch.error)
+                    self._resting[queue_key(line.queue)] = line
+                    self._epochs.on_given_up([one.ticket for one in batches if not one.is_stored], batch.error)
+                    break
+        self._confirm(line, batches)
         if outbox.batches:
             self._wake(line)
 

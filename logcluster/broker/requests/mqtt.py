@@ -152,7 +152,7 @@ class MqttSession:
 
     __slots__ = (
         "_alias_bytes", "_attachment", "_caller", "_client_id", "_congested", "_delivery_timer", "_pool",
-        "_publish_at_ms", "_requests", "expiry_s", "is_present",
+        "_publish_at_ms", "_requests", "_unconfirmed", "expiry_s", "is_present",
     )  # fmt: skip
 
     def __init__(
@@ -163,6 +163,7 @@ class MqttSession:
         self._client_id = caller.client_id.encode()
         self._congested: LogPartition | None = None
         self._pool = requests.environment.pools["mqtt_requests"]
+        self._unconfirmed = requests.environment.pools["unconfirmed_messages"]
         self._publish_at_ms = self._alias_bytes = 0
         self._delivery_timer: asyncio.TimerHandle | None = None
         for topic_filter in list(attachment.members):
@@ -231,8 +232,14 @@ class MqttSession:
 
     def publish_delay_ms(self, *, is_exactly_once: bool = False) -> int:
         requests = self._requests
-        if is_exactly_once and self._has_qos2_backlog():
-            return BACKLOG_DELAY_MS
+        if is_exactly_once:
+            if self._has_qos2_backlog():
+                return BACKLOG_DELAY_MS
+        elif (pool := self._unconfirmed).used_bytes > pool.bytes_max // 8:
+            # Many connections can fill the pool with one message each. It would then refuse the next one.
+            size_bytes = min(2 * requests.environment.settings().packet_bytes_max, pool.bytes_max // 8)
+            if not pool.fits(self._caller.principal, size_bytes):
+                return BACKLOG_DELAY_MS
         if self._publish_at_ms:
             if (wait_ms := self._publish_at_ms - requests.environment.clock.monotonic_ms()) > 0:
                 return wait_ms
