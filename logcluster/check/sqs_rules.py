@@ -80,7 +80,10 @@ class Judge:
 
     def _delay(self, message: Message) -> Violations:
         def visible_ms(call: Call) -> float:
-            defaults = message.queue.values("DelaySeconds", call)
+            # A FIFO queue's delay is retroactive, so that of the first receive applies. Its response may be lost.
+            received_ms = min((one.call.end_ms for one in message.deliveries), default=call.end_ms)
+            during = call._replace(end_ms=max(call.end_ms, received_ms)) if message.queue.is_fifo else call
+            defaults = message.queue.values("DelaySeconds", during)
             return call.start_ms + 1000 * (min(defaults, default=0) if message.delay_s is None else message.delay_s)
 
         until_ms = min(visible_ms(send.call) for send in message.sends)

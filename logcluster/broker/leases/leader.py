@@ -133,8 +133,9 @@ class LeaseLeader:
         """Count the unfinished records. Cancellation: atomic."""
         queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
         core = await queue.require_core(timeout_ms=timeout_ms)
+        queue.reader.follow_delay()
         queue.reader.read_on()
-        await queue.changed.until(lambda: not queue.reader.is_reading, READ_WAIT_MS)
+        await queue.changed.until(lambda: not (queue.reader.is_reading or queue.reader.is_delay_pending), READ_WAIT_MS)
         if not queue.reader.is_reading and not core.pressure:
             await queue.reader.delays.scan(core.waiting.unknown_offset, self._queues.environment.disk)
         counts = await waiting.count(queue, self._queues.environment, timeout_ms=timeout_ms)
@@ -159,11 +160,13 @@ class LeaseLeader:
         queue = self._queues.open(name.group, name, name.user)
         core = await queue.require_core(timeout_ms=timeout_ms)
         reader = queue.reader
+        reader.follow_delay()
         reader.require_scan()
         reader.read_on()
 
         def is_ready() -> bool:
-            has_enough = not reader.is_reading or (queue.share(1) > 0 and core.waiting.read_count >= count)
+            is_idle = not (reader.is_reading or reader.is_delay_pending)
+            has_enough = is_idle or (queue.share(1) > 0 and core.waiting.read_count >= count)
             return queue.is_over or (has_enough and not core.is_starting)
 
         if not is_ready():

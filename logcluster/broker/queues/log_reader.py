@@ -15,6 +15,7 @@ from logcluster.broker.queues.bodies import Reservation
 from logcluster.broker.queues.budget import QueueBudget
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.expiry import MessageExpiry
+from logcluster.broker.queues.fifo_delay import FifoDelay, delays_of
 from logcluster.broker.queues.gaps import UnreadGaps
 from logcluster.broker.queues.priority_scan import needs_cutting, prioritized
 from logcluster.broker.queues.reading import (
@@ -37,6 +38,7 @@ from logcluster.core.queues.memory import Pressure
 from logcluster.core.queues.priorities import Priorities
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.read_ahead import THROTTLED_COUNT
+from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import LogClusterError, MessageTooLarge, OffsetNotAvailable, OffsetOutOfRange
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, DECOMPRESSED_BATCH_SIZE_BYTES_MAX, KIB, MIB
 from logcluster.model.probes import probe
@@ -109,10 +111,12 @@ class LogReader:
         self.window = RecordWindow(environment.memory)
         self.gaps = UnreadGaps(replica)
         self.delays = UnreadDelays(replica)
+        is_fifo = replica.topic.startswith(TOPIC_PREFIX) and replica.topic.endswith(".fifo") and expiry.is_topics_queue
+        self.fifo = FifoDelay(replica.topic_id, environment) if is_fifo else None
         self._expiry = expiry
         self._budget = budget
         self._largest_batch_bytes = self._largest_record_bytes = 0
-        self._is_retiming = False
+        self._is_retiming = self._is_applying_delay = False
         self._replica = replica
         self._environment = environment
         self._on_records = on_records
@@ -185,10 +189,11 @@ class LogReader:
             self._is_checking = False
 
     def follow_queue(self) -> None:
-        """Drop the bodies that no worker will ask for soon, and apply a changed time to live."""
+        """Drop the bodies that no worker will ask for soon, and apply a changed time to live or delay."""
         core = self.core
         if core is None:
             return
+        self.follow_delay()
         self.delays.forget_below(core.waiting.unknown_offset)
         if self.window.size_bytes and self._expiry.is_topics_queue and not (core.has_sessions or core.leases.count):
             self.window.clear()  # it can stay loaded for days, and must not displace the records of busy queues
@@ -229,6 +234,45 @@ class LogReader:
             timed = chosen if self._expiry.applied_rule[0] is None else filter(core.waiting.expires, chosen)
             core.set_expiries([(offset, times.get(offset, 0)) for offset in timed])
         return left
+
+    def follow_delay(self) -> None:
+        """Begin to apply a changed delay of a FIFO queue."""
+        if (fifo := self.fifo) is None or (core := self.core) is None:
+            return
+        if fifo.refresh(core):
+            self.delays = UnreadDelays(self._replica, fifo.delay_ms)
+            self._on_records()
+        if fifo.is_outdated and not self._is_applying_delay:
+            self._is_applying_delay = True
+            self._environment.scope.spawn(self._apply_delay(core, fifo), name=f"delay-{self._replica.index}")
+
+    @property
+    def is_delay_pending(self) -> bool:
+        """Whether the times of some records may not reflect a FIFO queue's delay yet."""
+        return self.fifo is not None and (self._is_applying_delay or self.fifo.is_holding_back)
+
+    async def _apply_delay(self, core: QueuePartitionState, fifo: FifoDelay) -> None:
+        clock, from_offset, end_offset = self._environment.clock, 0, 0
+        while not self._is_over:
+            if fifo.is_outdated:
+                fifo.is_outdated, from_offset, end_offset = False, 0, self._replica.last_stable_offset
+            offsets = core.unfinished(from_offset, COMPACTED_AT_ONCE_COUNT_MAX)
+            if not offsets or offsets[0] >= end_offset:
+                break
+            try:
+                async with self._slot(offsets[0]):
+                    left = await self._find(offsets, found := _Found(), [])
+            except LogClusterError as error:
+                await clock.sleep_ms(retry_pause_ms(error))
+                continue
+            for batch, chosen in found.portions:
+                times = {offset: time_ms for offset, time_ms, _ in delays_of(batch.cut, fifo.delay_ms, clock.now_ms())}
+                core.set_delays([(offset, times.get(offset, 0)) for offset in chosen], clock.now_ms())
+            from_offset = left[0] if left else offsets[-1] + 1
+            self._on_records()
+            await clock.sleep_ms(0)
+        self._is_applying_delay = fifo.is_holding_back = False
+        self._on_records()
 
     @property
     def log_start_offset(self) -> int:
@@ -367,6 +411,8 @@ class LogReader:
         """Give the queue a batch. If memory is short, it takes slices for as long as it has room."""
         cut, parked_count = batch.cut, core.parked.count
         begin, delays = bisect_left(cut.offsets, core.read_offset), cut.delays
+        if self.fifo is not None:
+            delays = delays_of(cut, self.fifo.delay_ms, self._environment.clock.now_ms())
         expiries, graced = self._expiry.of_unread(cut, core)
         wall_ms = self._environment.clock.now_ms() if delays else 0
         if len(cut.offsets) > begin + THROTTLED_COUNT:
@@ -644,7 +690,7 @@ class LogReader:
                 break
             wanted = offsets[bisect_left(offsets, header.base_offset) : bisect_right(offsets, header.last_offset)]
             if wanted:
-                batch = await self._cut(stored, finds_delays=False)
+                batch = await self._cut(stored, finds_delays=self._is_applying_delay)
                 held = frozenset(batch.cut.offsets)
                 chosen = [offset for offset in wanted if offset in held]
                 if chosen:

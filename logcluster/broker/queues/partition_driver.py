@@ -185,6 +185,7 @@ class QueuePartitionDriver:
         self._expiry.resume(core)
         self._follow_time(core)
         self.reader.core, self.reader.charge = core, self._charge
+        self.reader.follow_delay()
         self.reader.require_scan()
         self._writer = StateWriter(
             core,
@@ -444,7 +445,9 @@ class QueuePartitionDriver:
 
     @property
     def is_holding_back(self) -> bool:
-        """Whether ready records must wait for the length limit or the object store."""
+        """Whether ready records must wait for the length limit, the object store or a changed delay."""
+        if self.reader.fifo is not None and self.reader.fifo.is_holding_back:
+            return True
         return self.reader.is_waiting_for_store or (self.limit is not None and self.limit.is_holding_back)
 
     def share(self, worker_count: int) -> int:

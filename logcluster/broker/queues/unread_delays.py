@@ -7,6 +7,7 @@ from bisect import bisect_left
 from functools import partial
 from typing import Final
 
+from logcluster.broker.queues.fifo_delay import delays_of
 from logcluster.broker.queues.reading import READ_SIZE_BYTES_MAX, CommittedRead, read_log
 from logcluster.broker.replication.replica import Replica
 from logcluster.model.errors import MessageTooLarge, OffsetOutOfRange
@@ -22,10 +23,10 @@ DELAYS_MAX: Final = 1_500_000
 class UnreadDelays:
     """The delays ahead of one queue. Each part of the local log is scanned only once."""
 
-    __slots__ = ("_is_scanning", "_offsets", "_replica", "_scanned_offset", "_times")
+    __slots__ = ("_delay_ms", "_is_scanning", "_offsets", "_replica", "_scanned_offset", "_times")
 
-    def __init__(self, replica: Replica) -> None:
-        self._replica = replica
+    def __init__(self, replica: Replica, fifo_delay_ms: int | None = None) -> None:
+        self._replica, self._delay_ms = replica, fifo_delay_ms
         self._offsets, self._times = array("q"), array("q")
         self._scanned_offset = 0
         self._is_scanning = False
@@ -46,7 +47,8 @@ class UnreadDelays:
                 if offset >= end_offset:
                     return
                 read = await read_log(replica, offset, READ_SIZE_BYTES_MAX, disk)
-                offsets, times, next_offset = await disk.run(partial(_delays_in, read, offset, clock.now_ms()))
+                find = partial(_delays_in, read, offset, self._delay_ms, clock.now_ms())
+                offsets, times, next_offset = await disk.run(find)
                 self._offsets += offsets
                 self._times += times
                 self._scanned_offset = max(next_offset, offset + 1)
@@ -65,19 +67,21 @@ class UnreadDelays:
         return sum(map(wall_ms.__lt__, self._times))
 
 
-def _delays_in(read: CommittedRead, from_offset: int, wall_ms: int) -> tuple[array[int], array[int], int]:
+def _delays_in(
+    read: CommittedRead, from_offset: int, delay_ms: int | None, wall_ms: int
+) -> tuple[array[int], array[int], int]:
     """Return the offsets and times of the delays, and the next offset. Compressed batches may not all be examined."""
     offsets, times, size_bytes = array("q"), array("q"), 0
     for header, data, _ in read.batches:
         if size_bytes > READ_SIZE_BYTES_MAX:
             return offsets, times, header.base_offset
-        if may_have_delays(data, header):
+        if delay_ms or may_have_delays(data, header):
             try:
                 cut = cut_batch(data, header, size_bytes_max=BATCH_SIZE_BYTES_MAX)
             except MessageTooLarge:  # an approximate count is not worth that memory
                 return offsets, times, header.next_offset
             size_bytes += sum(map(len, cut.records))
-            for offset, time_ms, _ in cut.delays:
+            for offset, time_ms, _ in delays_of(cut, delay_ms, wall_ms):
                 if offset >= from_offset and time_ms > wall_ms:
                     offsets.append(offset)
                     times.append(time_ms)

@@ -349,6 +349,20 @@ class Backlog:
         history.not_before_ms, history.delay_ms = not_before_ms, not_before_ms - wall_ms
         self._resume((offset,))
 
+    def set_delay(self, offset: int, not_before_ms: int, wall_ms: int) -> None:
+        """Replace the delay of a record that no worker holds, unless it has been delivered or has ended."""
+        times = (not_before_ms, wall_ms) if not_before_ms > wall_ms else (0, 0)
+        due_ms, history = max(not_before_ms, wall_ms), self.delivery_states.kept.get(offset)
+        if offset in self.parked:
+            if not (row := self.parked.row(offset)).delivery_count and max(row.not_before_ms, wall_ms) != due_ms:
+                self.parked.set_delay(offset, *times)
+        elif self.is_unfinished(offset) and max(self.not_before_ms(offset), wall_ms) != due_ms:
+            if history is None:
+                self.delay(offset, *times)
+            elif not history.delivery_count and self.is_unhindered(offset):
+                self.delay(offset, *times)
+                self.delivery_states.change(history)
+
     def not_before_ms(self, offset: int) -> int:
         """The earliest time of an unfinished record's next delivery, or 0."""
         history = self.delivery_states.kept.get(offset)

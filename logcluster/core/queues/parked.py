@@ -235,6 +235,12 @@ class ParkedRecords:
         self._change()
         self.expiring.lower(self._number, expires_at_ms)
 
+    def set_delay(self, offset: int, not_before_ms: int, since_ms: int) -> None:
+        row = self.row(offset)
+        self._rows[offset] = row._replace(not_before_ms=not_before_ms, since_ms=since_ms)
+        self._change()
+        self.due.lower(self._number, not_before_ms)
+
     def bound_delays(self, wall_ms: int) -> None:
         """Let no stored delay begin later than now."""
         self.wall_ms = wall_ms

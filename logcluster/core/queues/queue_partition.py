@@ -684,6 +684,12 @@ class QueuePartitionState:
         """Replace the expiry times of records, given by offset; 0 means none. Finished records are ignored."""
         self._backlog.set_expiries(expiries)
 
+    def set_delays(self, times: Iterable[tuple[int, int]], wall_ms: int) -> None:
+        """Replace the earliest delivery times of those records, given by offset, that have never been delivered."""
+        for offset, time_ms in times:
+            if offset not in self._locks.held:
+                self._backlog.set_delay(offset, time_ms, wall_ms)
+
     def expire_after_delivery(self, offsets: Iterable[int]) -> None:
         """Let records expire when their next delivery ends without an accept, even before their expiry time."""
         self._backlog.expire_after_delivery(offsets)

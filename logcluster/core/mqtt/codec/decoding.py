@@ -170,7 +170,9 @@ def _connect(cursor: Cursor) -> p.Connect:
     # MQTT 3.1 allows these flags without their fields.
     user_name = cursor.text() if flags & 0x80 and (cursor.has_more or version != V31) else None
     password = cursor.binary() if flags & 0x40 and (cursor.has_more or version != V31) else None
-    return p.Connect(client_id, bool(flags & 0x02), keep_alive_s, user_name, password, will, properties, has_bridge_flag)
+    return p.Connect(
+        client_id, bool(flags & 0x02), keep_alive_s, user_name, password, will, properties, has_bridge_flag
+    )
 
 
 def _connack(cursor: Cursor, version: int) -> p.ConnAck:
