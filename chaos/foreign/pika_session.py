@@ -50,9 +50,10 @@ class PikaSession:
         method(*arguments, callback=reply.set_result, **options)
         return await self._wait(reply)
 
-    def publish(self, exchange: str, routing_key: str, body: bytes) -> None:
+    def publish(self, exchange: str, routing_key: str, body: bytes, headers: dict[str, Any] | None = None) -> None:
         """Send a persistent message."""
-        self.channel.basic_publish(exchange, routing_key, body, pika.BasicProperties(delivery_mode=PERSISTENT))
+        properties = pika.BasicProperties(delivery_mode=PERSISTENT, headers=headers)
+        self.channel.basic_publish(exchange, routing_key, body, properties)
 
     def check(self) -> None:
         """Raise `ConnectionError` if the session has ended."""

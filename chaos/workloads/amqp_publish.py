@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from chaos.workloads.amqp import DEAD_QUEUE, WORK_QUEUES, begin_publish
+from chaos.workloads.amqp import DEAD_QUEUE, PREFIX, WORK_QUEUES, begin_publish
 from chaos.workloads.amqp_pika import EVERY_QUEUE, EXCHANGE, POISON, PikaOptions, PikaWorker
-from chaos.workloads.worker import Options, Positive, Probability
+from chaos.workloads.worker import Count, Options, Positive, Probability
 from logcluster.workloads.voice import Operation, Voice
 
 if TYPE_CHECKING:
@@ -15,13 +15,17 @@ if TYPE_CHECKING:
 
 
 class AmqpPublishOptions(PikaOptions, frozen=True, kw_only=True):
-    """Options of `amqp-publish`. `rate`: messages per second. `poison_probability`: that consumers reject a message."""
+    """Options of `amqp-publish`. `rate`: messages per second. `poison_probability`: that consumers reject a message.
+
+    `delay_ms_max`: if set, the messages first wait in a delayed-message exchange.
+    """
 
     rate: Positive = 50
     burst_messages_max: Positive = 10
     unconfirmed_max: Positive = 200
     poison_probability: Probability = 0.05
     every_queue_probability: Probability = 0.1
+    delay_ms_max: Count = 0
 
 
 class AmqpPublishWorker(PikaWorker):
@@ -46,6 +50,13 @@ class AmqpPublishWorker(PikaWorker):
         options = self.options
         in_flight: dict[int, Operation] = {}
         await session.call(session.channel.confirm_delivery, partial(self._on_confirm, voice, in_flight))
+        exchange = f"{PREFIX}later" if options.delay_ms_max else EXCHANGE
+        if options.delay_ms_max:
+            arguments = {"x-delayed-type": "fanout"}
+            await session.call(
+                session.channel.exchange_declare, exchange, "x-delayed-message", durable=True, arguments=arguments
+            )
+            await session.call(session.channel.exchange_bind, EXCHANGE, exchange)
         delivery_tag = 0
         while not self.is_over and self.clock.monotonic_ms() < deadline_ms:
             session.check()
@@ -57,7 +68,8 @@ class AmqpPublishWorker(PikaWorker):
                 if message not in sent:
                     delivery_tag += 1
                     in_flight[delivery_tag] = begin_publish(voice, message, queues)
-                    session.publish(EXCHANGE, routing_key, message.encode())
+                    headers = {"x-delay": self.rng.randint(1, options.delay_ms_max)} if options.delay_ms_max else None
+                    session.publish(exchange, routing_key, message.encode(), headers)
             await self.rest(self.pause_ms(1_000 * count / options.rate))
 
     def _add_message(self) -> None:

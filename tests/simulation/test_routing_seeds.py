@@ -25,6 +25,7 @@ def test_seeds_pass(seed: int) -> None:
     statistics = passes(RunOptions(seed=seed, routing=True, duration_ms=DURATION_MS))
     assert statistics["routing.publish.ok"] > 10
     assert statistics["routing.settle.ack"] > 10
+    assert statistics["routing.delay.ok"]
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ from logcluster.broker.relay.consuming.lifetimes import Lifetimes
 from logcluster.broker.relay.consuming.removal import Removal
 from logcluster.broker.relay.consuming.served_queue import ServedQueue
 from logcluster.broker.relay.consuming.stock import Stock
+from logcluster.broker.relay.delaying import DelayedPublisher
 from logcluster.broker.relay.publishing import Publisher
 from logcluster.core.catalog.absences import Absences
 from logcluster.core.relay.outbox import Outbox
@@ -127,6 +128,15 @@ ABLATIONS: Final = (
             Edit(RoutingTask._step, "if routes.may_address:", "if routes.may_address and not routes.backlogs:"),
             Edit(RoutingTask._step, "is_new_due = routes.may_address", "is_new_due = not routes.backlogs"),
         ),
+    ),
+    Ablation(
+        name="delay-before-confirm",
+        safeguard="a delayed message is confirmed only when its schedule coordinator has committed it",
+        promise="P1",
+        source="RabbitMQ's delayed-message plugin keeps a message on one node",
+        expected=frozenset({"routing-lost"}),
+        profile="routing",
+        patch=Patch(Edit(DelayedPublisher.publish, "return batch.confirmation", "return resolved(None)")),
     ),
     Ablation(
         name="letters-before-deletion",

@@ -16,6 +16,7 @@ from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.routing.connection import catalog_of
+from logcluster.sim.workload.routing.delays import DelayedMessages
 from logcluster.sim.workload.routing.workload import CALLER, Unlisted
 
 Result = TypeVar("Result")
@@ -119,6 +120,19 @@ async def _one_target_is_full(stage: Stage) -> None:
     stage.expect(count == 1, "routing-lost", "a queue expired with the letters that it owed to a full target")
 
 
+async def _power_fails_during_a_delay(stage: Stage) -> None:
+    client = await _Client(stage, 0).open()
+    messages = DelayedMessages(stage.world, lambda name, detail: stage.find(name, detail, "history"))
+    await client.run(messages.declare(client.session))
+    if (error := await client.run(messages.publish(client.session, 3_000))) is not None:
+        raise OffScript(f"a message was not confirmed: {error!r}")
+    stage.power_off(0)
+    stage.start(0)
+    await stage.running(0)
+    client = await _Client(stage, 0).open()
+    await client.run(messages.drain(client.session, 8_000))
+
+
 def _scenario(ablation: str, **fields: Any) -> Scenario:
     known = ABLATIONS[ablation]
     return Scenario(
@@ -140,6 +154,13 @@ SCENARIOS: Final = (
         title="The broker of an exclusive queue is paused and fenced",
         play=_owner_is_paused,
         options=THREE,
+    ),
+    _scenario(
+        "delay-before-confirm",
+        name="delayed-message-and-power-loss",
+        title="A broker loses power right after it has confirmed a delayed message",
+        play=_power_fails_during_a_delay,
+        options=StageOptions(brokers=1, settings={"queues.partitions": 1, "schedules.partitions": 1}),
     ),
     _scenario(
         "lane-per-target",

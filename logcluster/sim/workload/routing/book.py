@@ -28,6 +28,7 @@ ANOMALIES: Final = {
     "routing-orphaned-queue": "an exclusive queue ends with its connection",
     "routing-deleted-in-use": "a queue is not deleted automatically while its consumer or owner is connected",
     "routing-starved": "a dead-letter target receives its letters while another is full",
+    "routing-early": "a delayed message is not delivered before its time",
     "routing-views-differ": "after the faults, all brokers have the same view",
     "routing-stuck": "after the faults, every operation succeeds and every queue can be emptied",
 }

@@ -24,6 +24,7 @@ from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.routing import clients
 from logcluster.sim.workload.routing.book import Book
 from logcluster.sim.workload.routing.connection import Connection, Inbox, Shared, catalog_of
+from logcluster.sim.workload.routing.delays import SHARDS, DelayedMessages
 from logcluster.sim.workload.routing.topology import BINDINGS, DEAD, DEAD_ARGUMENTS, EXCHANGES, EXPIRING, QUEUES, ROUTES
 from logcluster.sim.world import World
 
@@ -61,6 +62,7 @@ class RoutingWorkload:
         kinds = {fault.kind for fault in plan.faults}
         self._has_only_kills = kinds <= KILLS
         self._has_wrong_clocks = FaultKind.CLOCK_JUMP in kinds or FaultKind.CLOCK_SKEW in kinds
+        self._delayed = DelayedMessages(world, self._book.report, has_true_clocks=not self._has_wrong_clocks)
         self._fenced_ms = dict.fromkeys(world.nodes, -1)
         self._clients: dict[str, asyncio.Task[None]] = {}
 
@@ -70,18 +72,22 @@ class RoutingWorkload:
 
     async def start(self) -> None:
         """Declare the topology while the cluster is healthy, and start the clients."""
-        if (problem := await self._connect(self._rng, _declare)) is not None:
+        if (problem := await self._connect(self._rng, self._declare)) is not None:
             raise SimulationError(f"the exchanges and queues could not be declared: {problem}")
         rng = self._rng
         works: list[Work] = [*[clients.publish] * rng.randint(1, 2), *[clients.consume] * rng.randint(2, 3)]
         optional = (clients.fetch, clients.purge, clients.rebind, clients.redeclare, clients.subscribe)
         works += [work for work in optional if rng.random() < 0.7]
-        works.append(clients.stay)
+        works += [clients.stay, self._delayed.delay]
         for number, work in enumerate(works):
             name = f"routing-{work.__name__}-{number}"
             self._clients[name] = self._world.driver.spawn(self._keep_connecting(name, work), name=name)
         if self._has_only_kills:
             self._world.driver.spawn(self._watch_fencing(), name="routing-fencing")
+
+    async def _declare(self, connection: Connection) -> None:
+        await _declare(connection)
+        await self._delayed.declare(connection.session)
 
     async def finish(self) -> None:
         """After the faults: stop the clients, empty the queues, and judge the run."""
@@ -205,6 +211,7 @@ class RoutingWorkload:
                 self._book.report("routing-lost", f"{missing[0]} and {len(missing) - 1} more never arrived")
         for inbox in connection.inboxes:
             await self._check_empty(connection, inbox)
+        await self._delayed.drain(connection.session, DRAIN_TIMEOUT_MS)
 
     def _check_order(self, inbox: Inbox) -> None:
         """A lone consumer receives a backlog by priority, and then by offset."""
@@ -247,7 +254,7 @@ class RoutingWorkload:
 
 
 def _is_lasting(queue: NamedQueue) -> bool:
-    return queue.owner is None and not queue.is_auto_delete
+    return queue.owner is None and not queue.is_auto_delete and queue.name not in SHARDS
 
 
 def _entries(catalog: Catalog) -> set[str]:

@@ -62,3 +62,7 @@ def test_targets_that_share_a_position_wait_for_each_other() -> None:
 
 def test_a_queue_that_expires_early_takes_its_letters_along() -> None:
     proves("letters-before-deletion")
+
+
+def test_a_delayed_message_that_is_confirmed_early_is_lost() -> None:
+    proves("delay-before-confirm")
