@@ -120,6 +120,19 @@ async def test_a_full_queue_catches_up_without_delaying_others(scene):
     assert await sizes(scene, "full", 5_000) == [1, 2]
 
 
+@with_pools()
+async def test_a_long_backlog_of_a_full_queue_leaves_the_holding_queue(scene):
+    scene.patch("logcluster.core.queues.routes.COPIES_MAX", 8)
+    scene.patch("logcluster.broker.queues.routing.OWED_COPIES_MAX", 4)
+    ann, sent = await start(scene), list(range(1, 16))
+    await bind(ann, "full", arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
+    for size in sent:
+        await send(ann, 150 * size, size)
+    assert (await sizes(scene, after_ms=4_000), await sizes(scene, "full")) == (sent, [1])
+    await ann.call(Basic.ConsumeOk, Basic.Consume(queue="full", no_ack=True))
+    assert sorted(await sizes(scene, "full", 10_000)) == sent
+
+
 @with_pools(replicas=2)
 async def test_the_holding_queue_is_hidden_and_exists_only_with_its_exchange(scene):
     ann, routing = await start(scene), scene.bob.admin.routing

@@ -39,6 +39,9 @@ class Router(Protocol):
     async def remake(self, topic_id: TopicId, letters: Letters) -> Sequence[Message]:
         """Return the dead letters of messages that were addressed earlier."""
 
+    async def defer(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
+        """As `forward`, but store the copies as scheduled records of the target, unless it is a light queue."""
+
     async def forward(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
         """Start publishing dead letters to one target. Return None if it no longer exists."""
 

@@ -21,6 +21,7 @@ from logcluster.model.backoff import Backoff
 from logcluster.model.errors import InvalidConfig, InvalidRecord, LogClusterError, MessageTooLarge, RequestTimedOut
 from logcluster.model.limits import MIB
 from logcluster.model.queues import EndReason, QueuePartitionKey
+from logcluster.model.routing.holding import is_holding_topic
 from logcluster.model.routing.messages import DeadLetterReason, Message, as_repeat
 from logcluster.record.queue_records import decode_joined
 from logcluster.runtime.event_log import get_logger
@@ -36,6 +37,8 @@ PATIENCE_MS: Final = 250
 """How long the next letters wait for a target. After that they go ahead, and it catches up from the log."""
 SLOW_MS: Final = 10_000
 """A call of the router that takes this long is reported as a stall."""
+OWED_COPIES_MAX: Final = 50_000
+"""Beyond this, a holding queue schedules the copies for targets that fail, because it would soon stop reading."""
 REASONS: Final[Mapping[EndReason, DeadLetterReason]] = {
     "rejected": "rejected",
     "failed": "delivery_limit",
@@ -93,6 +96,9 @@ class RoutingTask:
         self._attempts: dict[str, _Attempts] = {}
         self._unfit: dict[str, dict[int, int]] = {}
         """By target and offset, when the target last refused a letter for its size or content."""
+        self._may_defer = is_holding_topic(topic)
+        self._deferred: set[str] = set()
+        """The targets whose backlogs are being scheduled."""
         self._woken = Signal()
         environment.scope.spawn(self._run(), name=f"route-{queue.partition}")
 
@@ -142,6 +148,7 @@ class RoutingTask:
             name: one for name, one in self._attempts.items() if name in backlogs or one.sent_ms is not None
         }
         self._unfit = {name: unfit for name, unfit in self._unfit.items() if name in backlogs}
+        self._deferred.intersection_update(backlogs)
         error = self._failure or next((one.failure for one in self._attempts.values() if one.failure), None)
         before, self._reported = self._reported, error
         group, partition = self._queue.group, self._partition
@@ -215,7 +222,8 @@ class RoutingTask:
     async def _send(
         self, target: str, offsets: Sequence[int], messages: Sequence[Message], *, is_awaited: bool = False
     ) -> None:
-        receipts = await self._router.forward(self._queue.topic_id, target, messages) if self.is_running else None
+        forward = self._router.defer if target in self._deferred else self._router.forward
+        receipts = await forward(self._queue.topic_id, target, messages) if self.is_running else None
         if not self.is_running:
             return
         if receipts is None:
@@ -243,7 +251,10 @@ class RoutingTask:
         attempts.sent_ms, attempts.failure = None, next(filter(None, errors.values()), None)
         if attempts.failure is None:
             del self._attempts[target]
+        elif target not in self._deferred and self._owes_too_much():
+            self._deferred.add(target)
         else:
+            self._deferred.discard(target)
             # A target that takes nothing is probed with one letter, which also bounds the duplicates of a timeout.
             attempts.count_max = min(2 * len(stored) + 1, LETTERS_MAX)
             if stored:
@@ -251,6 +262,9 @@ class RoutingTask:
             attempts.retry_ms = self._environment.clock.monotonic_ms() + attempts.backoff.next_ms()
         self._on_change()
         self.wake()
+
+    def _owes_too_much(self) -> bool:
+        return self._may_defer and sum(map(len, self._ended.routes.backlogs.values())) > OWED_COPIES_MAX
 
     async def _letters(self, reasons: Mapping[int, EndReason]) -> tuple[list[int], Letters]:
         """Read as many of these records as fit into a batch. Those that have been deleted are finished."""

@@ -79,6 +79,7 @@ class DeadLetterRouter:
 
     Args:
         publish: waits until the user has room, and publishes a copy.
+        schedule: the same, but the copy is scheduled.
         user_of: returns who is charged for a queue's letters.
         check_rights: returns the principal who publishes a queue's letters, or raises the denial.
 
@@ -91,6 +92,7 @@ class DeadLetterRouter:
         catalog: Catalog,
         *,
         publish: Callable[[NamedQueue, Message, str], Awaitable[Confirmation]],
+        schedule: Callable[[NamedQueue, Message, str], Awaitable[Confirmation]],
         user_of: Callable[[NamedQueue], str],
         memory: MessageMemory,
         make_letter: MakeLetter,
@@ -101,6 +103,7 @@ class DeadLetterRouter:
     ) -> None:
         self._catalog = catalog
         self._publish = publish
+        self._schedule = schedule
         self._make_letter = make_letter
         self._check_rights = check_rights
         self._clock = clock
@@ -137,6 +140,18 @@ class DeadLetterRouter:
         queue = await self._source(topic_id)
         found = self._catalog.view.target(queue.virtual_host, target)
         return None if found is None else await self._forward(found, messages, self._user_of(queue))
+
+    async def defer(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
+        """See `Router.defer`."""
+        queue = await self._source(topic_id)
+        found = self._catalog.view.target(queue.virtual_host, target)
+        if found is None or found.owner is not None:
+            return await self.forward(topic_id, target, messages)
+        user, confirmations = self._user_of(queue), []
+        for message in messages:
+            await self._turns.begin(COPY_COST)
+            confirmations.append(await self._schedule(found, message, user))
+        return partial(self._receipts, found, (), confirmations)
 
     async def _forward(self, target: NamedQueue, messages: Sequence[Message], user: str) -> Receipts:
         confirmations = []

@@ -25,6 +25,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import KIB, REQUEST_DEADLINE_MS_DEFAULT, SCHEDULES_PER_REQUEST_MAX
 from logcluster.model.routing.entries import NamedQueue
+from logcluster.model.routing.holding import is_holding
 from logcluster.model.routing.messages import Message
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.entropy import Entropy
@@ -51,7 +52,9 @@ class _Batch:
 
 
 class DelayedPublisher:
-    """Publishes to holding queues. Each queue and author has one batch in flight, which keeps their order.
+    """Schedules a message for a holding queue by its `x-delay`, and for any other queue without a delay.
+
+    Each queue and author has one batch in flight, which keeps their order.
 
     Args:
         schedule: stores a request at its coordinator, and retries for the given milliseconds.
@@ -89,7 +92,7 @@ class DelayedPublisher:
         if self._scope.is_closed:
             return resolved(ShuttingDown())
         try:
-            scheduled = self._scheduled(message)
+            scheduled = self._scheduled(queue, message)
             self._pool.check(user, size_bytes := scheduled.ByteSize() + MESSAGE_OVERHEAD_BYTES)
         except LimitExceeded as error:
             return resolved(Overloaded(f"too many messages wait to be stored: {error.message}"))
@@ -112,8 +115,8 @@ class DelayedPublisher:
         self._pool.add(user, size_bytes)
         return batch.confirmation
 
-    def _scheduled(self, message: Message) -> pb.ScheduledRecord:
-        delay_ms, (key, value, headers) = to_waiting(message)
+    def _scheduled(self, queue: NamedQueue, message: Message) -> pb.ScheduledRecord:
+        delay_ms, (key, value, headers) = to_waiting(message) if is_holding(queue.name) else (0, message)
         self._id_prefix = self._id_prefix or self._entropy.random_id()[:10]
         # Records of the same time are delivered in the order of their IDs. The clock rounds down, so 1 is added.
         scheduled = pb.ScheduledRecord(

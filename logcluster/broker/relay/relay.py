@@ -102,6 +102,7 @@ class BrokerRelay:
         self.dead_letters = DeadLetterRouter(
             catalog,
             publish=self._publish_paced,
+            schedule=self._schedule_paced,
             user_of=self._user_of,
             memory=memory,
             make_letter=environment.make_letter,
@@ -273,9 +274,15 @@ class BrokerRelay:
             )
 
     async def _publish_paced(self, queue: NamedQueue, message: Message, user: str) -> Confirmation:
+        if is_holding(queue.name):
+            return await self._schedule_paced(queue, message, user)
         if not self._is_here(queue):
             await self.pacing.wait(user, memory_of(message) + COPY_OVERHEAD_BYTES)
-        return self.delay(queue, message, user) if is_holding(queue.name) else self.publish(queue, message, user)
+        return self.publish(queue, message, user)
+
+    async def _schedule_paced(self, queue: NamedQueue, message: Message, user: str) -> Confirmation:
+        await self.pacing.wait(user, memory_of(message) + COPY_OVERHEAD_BYTES)
+        return self.delay(queue, message, user)
 
     def _user_of(self, queue: NamedQueue) -> str:
         return (queue.owner and self.users.get(queue.owner)) or self._catalog.creator_of(queue)
