@@ -810,6 +810,7 @@ tests:
     input_series:
       - {series: 'logcluster_queue_partitions_blocked{group="strict", topic="t", instance="a"}', values: "0x5 1x10 0x20"}
       - {series: 'logcluster_queue_partitions_blocked{group="strict", topic="t", instance="b"}', values: "0x5 1x10 0x20"}
+      - {series: 'logcluster_queue_pinned_bytes{group="g", topic="t", instance="a"}', values: "1000x5 2147483648x20"}
       - {series: 'logcluster_queue_partitions_stalled{group="g", topic="t", instance="a"}', values: "0x5 2x10 0x20"}
       - {series: 'logcluster_queue_dead_letters_total{group="g", topic="t", instance="a"}', values: "0x5 3x40"}
       - {series: 'logcluster_queue_dead_letters_total{group="quiet", topic="t", instance="a"}', values: "40x60"}
@@ -822,6 +823,14 @@ tests:
             exp_annotations:
               summary: "The queue of group strict is blocked by a failed record in 2 partitions of topic t"
               runbook: docs/reference/runbooks.md#logclusterqueueblocked
+      - {eval_time: 8m, alertname: LogClusterQueuePinsLog, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LogClusterQueuePinsLog
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, topic: t}
+            exp_annotations:
+              summary: "An unfinished record of group g keeps 2GiB of topic t on disk"
+              runbook: docs/reference/runbooks.md#logclusterqueuepinslog
       - {eval_time: 4m, alertname: LogClusterQueueStalled, exp_alerts: []}
       - eval_time: 10m
         alertname: LogClusterQueueStalled

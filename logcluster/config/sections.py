@@ -460,6 +460,9 @@ class AmqpSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """Heartbeat timeout that the broker proposes. The client's choice applies. 0 proposes no heartbeats."""
     channels_max: Dynamic[Annotated[int, Meta(ge=1, le=65_535)]] = 2_047
     """Maximum number of channels on one connection."""
+    consumer_timeout_ms: Dynamic[Annotated[int, Meta(ge=0, le=315_360_000_000)]] = 0
+    """Time after which an unacknowledged delivery closes its channel, unless its queue or consumer has its own
+    `x-consumer-timeout`. 0 means never. A change also applies to open connections."""
 
 
 class MqttSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -450,6 +450,12 @@ QUEUES: Final = (
     _gauge(
         "logcluster_queue_partitions_stalled", "Partitions in which a fault has stalled the queue.", "group", "topic"
     ),
+    _gauge(
+        "logcluster_queue_pinned_bytes",
+        "Estimated size of the finished records that stay on each replica because an older record is unfinished.",
+        "group",
+        "topic",
+    ),
     _gauge("logcluster_queue_workers", "Workers connected to the broker.", "group", "topic"),
     _counter(
         "logcluster_queue_deliveries_total", "Records delivered to workers, including redeliveries.", "group", "topic"

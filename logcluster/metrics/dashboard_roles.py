@@ -109,6 +109,12 @@ _QUEUES: Final = Row(
             width=12,
         ),
         graph(
+            "Finished records behind an unfinished one",
+            ("sum by (group, topic) (logcluster_queue_pinned_bytes{$nodes}) > 0", _BY_QUEUE),
+            unit="bytes",
+            width=24,
+        ),
+        graph(
             "Memory of the relay",
             ("logcluster_relay_pending_bytes{$nodes}", "unconfirmed on {{instance}}"),
             ("logcluster_relay_light_queue_bytes{$nodes}", "light queues on {{instance}}"),

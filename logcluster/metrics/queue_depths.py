@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from logcluster.broker.queues.host import LocalQueues
+from logcluster.broker.queues.supervision.deletion import PINNED_SIZE_BYTES_MIN
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.deliveries import QueueDescription
@@ -61,8 +62,15 @@ class QueueDepth:
     archiving: int = 0
     blocked: int = 0
     stalled: int = 0
+    pinned_bytes: int = 0
     workers: int = 0
     oldest_ms: int | None = None
+
+    @property
+    def rank(self) -> tuple[bool, int]:
+        """Orders the queues for the series limit. One that pins its log may have a single record."""
+        return self.pinned_bytes < PINNED_SIZE_BYTES_MIN, -self.depth
+
     """When the batch of the oldest unfinished record was made, by its producer's clock; None: there is none, or it is
     not known."""
 
@@ -157,6 +165,11 @@ class QueueDepths:
             for session in group_queues.sessions.by_id.values():
                 for topic in session.topics:
                     depths.setdefault((group_queues.group, topic), QueueDepth()).workers += 1
+            for queue in group_queues.queues.values():
+                if queue.pinned_bytes:
+                    depths.setdefault(
+                        (group_queues.group, queue.topic), QueueDepth()
+                    ).pinned_bytes += queue.pinned_bytes
         for stall in self._queues.stalls():
             depths.setdefault((stall.group, stall.topic), QueueDepth()).stalled += stall.is_fault
         times_ms = await self._times.look([item for _, item in unread])
@@ -175,7 +188,7 @@ class QueueDepths:
         counts = self._queues.counters.by_queue
         names = self.depths.keys() | counts.keys()
         nothing = QueueDepth()
-        ranked = sorted(names, key=lambda name: (-self.depths.get(name, nothing).depth, name))
+        ranked = sorted(names, key=lambda name: (self.depths.get(name, nothing).rank, name))
         sink.put("logcluster_series_left_out", max(0, len(ranked) - self._series_max), "queue")
         for name in ranked[: self._series_max]:
             if (depth := self.depths.get(name)) is not None:
@@ -190,6 +203,7 @@ class QueueDepths:
         sink.put("logcluster_queue_archiving_records", depth.archiving, *labels)
         sink.put("logcluster_queue_partitions_blocked", depth.blocked, *labels)
         sink.put("logcluster_queue_partitions_stalled", depth.stalled, *labels)
+        sink.put("logcluster_queue_pinned_bytes", depth.pinned_bytes, *labels)
         sink.put("logcluster_queue_workers", depth.workers, *labels)
         if depth.oldest_ms is not None:
             age_ms = max(0, self._clock.now_ms() - depth.oldest_ms)

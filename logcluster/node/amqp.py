@@ -22,6 +22,7 @@ class Amqp(ClientPort):
     listener: AmqpListener
 
     def __init__(self, context: NodeContext) -> None:
+        catalog = context.components.require(CatalogComponent).catalog
         listener = AmqpListener(
             AmqpConnection,
             node_services(context, RULES, TcpNetwork()),
@@ -30,12 +31,15 @@ class Amqp(ClientPort):
             offer=_offer(context.config.amqp),
             random_id=context.entropy.random_id,
             is_disk_full=lambda: context.logs.space.room >= DiskSpaceLevel.FULL,
+            find_queue=lambda host, name: catalog.view.queue(host, name),  # noqa: PLW0108 - the view is replaced
         )
         super().__init__(context, listener)
-        context.settings.watch(lambda current: current.amqp, self._set_offer)
+        self._configure(context.config.amqp)
+        context.settings.watch(lambda current: current.amqp, self._configure)
 
-    def _set_offer(self, section: AmqpSection) -> None:
+    def _configure(self, section: AmqpSection) -> None:
         self.listener.offer = _offer(section)
+        self.listener.consumer_timeout_ms = section.consumer_timeout_ms
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         listener, catalog = self.listener, self._context.components.require(CatalogComponent).catalog

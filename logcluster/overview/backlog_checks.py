@@ -95,10 +95,15 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     if alone:
         step = "start workers, or run `logcluster queue delete GROUP` if the queue is no longer used"
         results[1] = warned("queues-without-workers", "", f"unfinished records but no workers: {names(alone)}", step)
-    if stalled := [stall_name(stall) for facts in found for stall in facts.stalls if stall.reason != "blocked"]:
+    stalls = [stall for facts in found for stall in facts.stalls]
+    if stalled := [stall_name(stall) for stall in stalls if stall.reason not in ("blocked", "log-pinned")]:
         step = "run `logcluster queue describe GROUP` for the cause and the remedy"
         results[2] = warned("queues-stalled", "", f"no progress: {names(stalled)}", step)
-    return results
+    return results + [
+        warned("queues-log-pinned", stall.group, f"in {stall.topic}-{stall.partition}, {stall.message}", stall.hint)
+        for stall in stalls
+        if stall.reason == "log-pinned"
+    ]
 
 
 class _Letters(NamedTuple):

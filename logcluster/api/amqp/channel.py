@@ -13,7 +13,7 @@ from logcluster.api.amqp import methods
 from logcluster.api.amqp.commands import Commands
 from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
-from logcluster.api.amqp.errors import AmqpError, ReplyCode
+from logcluster.api.amqp.errors import AmqpError, ReplyCode, precondition_failed
 from logcluster.api.amqp.memory import UNRESERVED_BYTES_MAX
 from logcluster.broker.relay.ports import BODY_SIZE_BYTES_MAX
 from logcluster.core.amqp.frames import HEADER, METHOD
@@ -23,6 +23,9 @@ from logcluster.rpc.request_budget import Lease
 COMMAND_OVERHEAD_BYTES: Final = 512
 COMMAND_COST: Final = 25
 """In the unit of `LoopBudget`."""
+_SETTLEMENTS: Final = tuple(
+    kind.index.to_bytes(4) for kind in (methods.Basic.Ack, methods.Basic.Nack, methods.Basic.Reject)
+)
 
 Command = bytes | Incoming
 """The payload of a method, or a published message."""
@@ -51,6 +54,9 @@ class Channel:
         self._refusal: tuple[AmqpError, bytes] | None = None
         """The error that closes the channel when it has finished, and its cause."""
         self._is_finishing = self._is_close_requested = self._is_closed = False
+        self._had_backlog = False
+        """The running command was running at the last check already."""
+        self._checked_write: object = None
 
     def on_frame(self, kind: int, payload: bytes) -> None:
         """Take the next frame of this channel."""
@@ -119,6 +125,31 @@ class Channel:
             self._drop_incoming()
             self._submit(methods.CHANNEL_CLOSE)
 
+    # Periodic checks
+
+    def check_progress(self) -> bool:
+        """Return False if a command or a published message has waited for the cluster since the last call."""
+        write = self.commands.publisher.oldest_write
+        is_stuck = self._had_backlog or (write is not None and write is self._checked_write)
+        self._had_backlog, self._checked_write = self._backlog is not None, write
+        return not is_stuck
+
+    def check_deliveries(self) -> None:
+        """Apply a pending prefetch count, and close the channel if a consumer has timed out."""
+        context, deliveries = self._context, self.commands.deliveries
+        if deliveries.prefetch.check():
+            self.commands.consumers.refill_soon()
+        if self._is_finishing or (overdue := deliveries.find_overdue()) is None:
+            return
+        if any(isinstance(one, bytes) and one.startswith(_SETTLEMENTS) for one in self._backlog or ()):
+            return
+        queue, timeout_ms = overdue
+        context.listener.log_timeout(context.session.caller.principal, queue, timeout_ms)
+        # Applications recognize RabbitMQ's wording.
+        text = f"delivery acknowledgement on channel {self._number} timed out. Timeout value used: {timeout_ms} ms"
+        self._refusal = precondition_failed(f"{text}, for queue '{queue.name}'"), methods.NO_METHOD
+        self.finish()
+
     # Running commands
 
     def _submit(self, command: Command) -> None:
@@ -160,6 +191,7 @@ class Channel:
                 except Exception as error:  # noqa: BLE001 - other channels and connections go on
                     self._fail_with(error, backlog[0])
             self._release(backlog.popleft())
+            self._had_backlog = False
             context.on_progress()
             if not backlog:
                 self._backlog = None

@@ -17,7 +17,7 @@ from logcluster.api.amqp.topology import TOPOLOGY_METHODS, Topology
 from logcluster.broker.relay.ports import ConsumerOptions, Outcome
 from logcluster.model.errors import LogClusterError, Overloaded
 
-UNSUPPORTED_CONSUMER_ARGUMENTS: Final = ("x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered")
+UNSUPPORTED_CONSUMER_ARGUMENTS: Final = ("x-credit", "x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered")
 SOURCE_CLOSE_COST: Final = 100
 """Of closing a consumer or a fetcher, in the unit of `LoopBudget`."""
 
@@ -124,7 +124,12 @@ class Commands:
             raise precondition_failed(f"invalid arg 'x-priority': expected a 32-bit integer, got {priority!r}")
         for name in UNSUPPORTED_CONSUMER_ARGUMENTS:
             if name in method.arguments:
-                raise precondition_failed(f"invalid arg '{name}': streams are not supported")
+                raise precondition_failed(f"invalid arg '{name}': streams and AMQP 1.0 are not supported")
+        timeout_ms = method.arguments.get("x-consumer-timeout")
+        if timeout_ms is not None and (type(timeout_ms) is not int or timeout_ms <= 0):
+            raise precondition_failed(
+                f"invalid arg 'x-consumer-timeout': expected a positive integer, got {timeout_ms!r}"
+            )
         await self.publisher.stored()
         if self._is_closed or self._context.is_ending:
             return
@@ -134,6 +139,7 @@ class Commands:
             tag,
             ConsumerOptions(is_exclusive=method.exclusive, priority=priority),
             is_no_ack=method.no_ack,
+            timeout_ms=timeout_ms,
             reply=b"" if method.nowait else methods.encode(self._number, Basic.ConsumeOk, consumer_tag=tag),
         )
 

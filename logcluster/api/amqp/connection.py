@@ -284,6 +284,7 @@ class AmqpConnection(ClientConnection):
             frame_bytes_max=self._tuning.frame_bytes_max,
             user_name=self.login.user_name,
             takes_cancels=self._properties.takes_cancels,
+            may_be_celery=self._properties.may_be_celery,
             fail=self.fail,
             on_progress=self._on_progress,
             may_deliver=self.may_deliver,
@@ -329,8 +330,14 @@ class AmqpConnection(ClientConnection):
     def on_check(self) -> None:
         if (context := self._open) is not None and not self._is_ending:
             context.gate.check()
+            channels = list(self._channels.values())
+            stuck = [channel for channel in channels if not channel.check_progress()]
+            if self.socket.is_reading and not stuck:
+                context.served_ms += self.listener.rules.check_interval_ms
+                for channel in channels:
+                    channel.check_deliveries()
             if context.held_bytes and self.socket.is_full:
-                for channel in list(self._channels.values()):
+                for channel in channels:
                     channel.commands.consumers.check()
             context.memory.set_reading(self.socket.is_reading)
             had, self._had_virtual_host = self._had_virtual_host, context.session.has_virtual_host

@@ -12,7 +12,7 @@ from logcluster.api.amqp import methods
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.deliveries import Deliveries, Source
 from logcluster.api.amqp.errors import AmqpError, ReplyCode, precondition_failed
-from logcluster.api.amqp.prefetch import Window, first_credit
+from logcluster.api.amqp.prefetch import BLOCKED_RESERVE_MAX, CREDIT_MAX, RESERVE_MAX, Window
 from logcluster.broker.relay.ports import Consumer, ConsumerOptions
 from logcluster.core.amqp.frames import content_frames
 from logcluster.model.errors import LogClusterError
@@ -40,9 +40,9 @@ class _Subscription:
 
     Attributes:
         held: deliveries that wait for the socket or for a turn. Giving them back would change their order.
-        refused_bytes: the size of a delivery that was given back for lack of memory, until there is room for it.
+        refused_bytes: the size of a delivery that was given back, until there is memory for it.
         is_idle: it has received nothing since the last `check`.
-        returns_pending: positive until the queue has taken back all that was returned for lack of memory.
+        returns_pending: positive until the queue has taken back all that was returned.
     """
 
     consumer: Consumer
@@ -63,6 +63,24 @@ class _Subscription:
 
     def cancelled(self, error: LogClusterError) -> None:
         self._owner.cancelled(self)
+
+    def offer(self, room: int) -> None:
+        """Ask for this many messages, as credit and reserve."""
+        window = self.window
+        if window.credit > room:
+            self.block(0)
+        credit = max(window.credit, min(room, window.credit_max))
+        count, reserve = credit - window.credit, min(room - credit, RESERVE_MAX)
+        if count or reserve != window.reserve:
+            window.credit, window.reserve, window.is_blocked = credit, reserve, False
+            self.consumer.grant(count, reserve)
+
+    def block(self, reserve: int) -> None:
+        """Ask for no more messages."""
+        window = self.window
+        if not window.is_blocked or reserve < window.reserve:
+            window.credit, window.reserve, window.is_blocked = 0, reserve, True
+            self.consumer.withdraw(reserve)
 
 
 class Consumers:
@@ -92,7 +110,9 @@ class Consumers:
         """Return the address of the direct reply-to consumer, if there is one."""
         return None if self._replies is None else self._replies.source.queue.name
 
-    async def start(self, name: str, tag: str, options: ConsumerOptions, *, is_no_ack: bool, reply: bytes) -> None:
+    async def start(
+        self, name: str, tag: str, options: ConsumerOptions, *, is_no_ack: bool, timeout_ms: int | None, reply: bytes
+    ) -> None:
         """Add a consumer, and send `reply` ahead of its first delivery."""
         if tag in self._by_tag:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag '{tag}'")
@@ -107,8 +127,9 @@ class Consumers:
         one = _Subscription(self, tag)
         queue, one.consumer = await self._subscribe(name, one, options, is_no_ack)
         one.window = self._prefetch.add(is_no_ack=is_no_ack)
-        one.window.credit_max = first_credit(queue)
-        one.source = Source(queue, one.consumer, one.window)
+        if queue.owner is not None:  # its messages are in this broker's memory already
+            one.window.credit_max = CREDIT_MAX
+        one.source = Source(queue, one.consumer, one.window, timeout_ms)
         self._deliveries.add(one.source)
         self._by_tag[tag] = one
         self._context.consumer_count += 1
@@ -263,7 +284,7 @@ class Consumers:
             if len(properties) > LARGE_PROPERTIES_BYTES:
                 turns.spend(len(properties) >> 3)
                 self._own_turn_cost -= len(properties) >> 3
-            tag = add_tag(None if is_no_ack else (source, receipt(delivered)))
+            tag = add_tag(None if is_no_ack else (source, receipt(delivered), context.served_ms))
             link.send_delivery(
                 methods.encode_deliver(number, one.prefix, tag, delivered.is_redelivered, exchange, key)
                 + content_frames(number, properties, body, context.frame_bytes_max)
@@ -276,7 +297,7 @@ class Consumers:
             self._deliveries.sent(source, sent, is_no_ack=is_no_ack)
             self._throttle(size_bytes - DELIVERY_OVERHEAD_BYTES * len(sent))
         if one.held and len(sent) == room:  # the limit was lowered, or other consumers have used the shared one
-            self._give_back(one)
+            self._return_in_order(one)
             if self._prefetch.shared_limit:
                 self._passed_over[one] = None
 
@@ -297,7 +318,7 @@ class Consumers:
             size_bytes = _size_bytes(held)
             self._context.held_bytes -= size_bytes
             self._deliveries.held_bytes -= size_bytes
-            one.window.credit = 0
+            one.window.credit = one.window.reserve = 0
             one.consumer.withdraw()
             one.consumer.give_back(held)
 
@@ -334,15 +355,13 @@ class Consumers:
             window = one.window
             if one.refused_bytes and not one.returns_pending and context.may_deliver(one.refused_bytes):
                 one.refused_bytes = 0
-            is_paused = context.link.is_full or self._quota_timer is not None or one.is_cancelled or one.held
+            is_paused = self._quota_timer is not None or one.is_cancelled or one.refused_bytes
             is_waiting = turn is not None and turn is not one and not window.is_no_ack
-            wanted = 0 if is_paused or is_waiting or one.refused_bytes else self._prefetch.wanted_credit(window)
-            if window.credit > (self._prefetch.room(window) if wanted else 0):
-                window.credit = 0
-                one.consumer.withdraw()
-            if (count := wanted - window.credit) > 0:
-                window.credit = wanted
-                one.consumer.grant(count)
+            room = 0 if is_paused or is_waiting else self._prefetch.room(window)
+            if room and not context.link.is_full and not one.held:
+                one.offer(room)
+            elif window.credit or window.reserve:
+                one.block(max(0, min(room, BLOCKED_RESERVE_MAX) - len(one.held)))
 
     def _retry(self) -> None:
         self._retry_timer = None

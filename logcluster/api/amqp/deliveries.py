@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from logcluster.api.amqp.context import ConnectionContext
+from logcluster.api.amqp.listener import RULES
 from logcluster.api.amqp.prefetch import Prefetch, Window
 from logcluster.api.amqp.unsettled import Unsettled
 from logcluster.broker.relay.ports import Holder, Outcome
@@ -25,6 +26,10 @@ LAST_HEADROOM_DIVISOR: Final = 10
 """Those leave this part free, so that the user can still start consumers: about 1,700 by default."""
 SMALL_CONSUMER_DIVISOR: Final = 250
 """A consumer holds little up to this part of the pool: about 1,100 messages by default."""
+TIMEOUT_MARGIN_MS: Final = 2 * RULES.check_interval_ms
+"""A delivery can just precede a check. After a pause, another check can precede the reading of its acknowledgement."""
+SEARCHED_PER_MS: Final = 2
+"""Many old deliveries with a long timeout make the search for overdue ones less frequent."""
 
 
 class Source:
@@ -32,11 +37,13 @@ class Source:
 
     Attributes:
         window: None for a fetcher, to which prefetch limits do not apply.
+        timeout_ms: the consumer's own `x-consumer-timeout`.
     """
 
-    __slots__ = ("_has_counts", "holder", "is_retired", "queue", "unsettled_count", "window")
+    __slots__ = ("_has_counts", "holder", "is_retired", "queue", "timeout_ms", "unsettled_count", "window")
 
-    def __init__(self, queue: NamedQueue, holder: Holder, window: Window | None) -> None:
+    def __init__(self, queue: NamedQueue, holder: Holder, window: Window | None, timeout_ms: int | None = None) -> None:
+        self.timeout_ms = timeout_ms
         self.queue = queue
         self.holder = holder
         self.window = window
@@ -52,7 +59,9 @@ class Source:
         return content
 
 
-Tagged = tuple[int, tuple[Source, Delivered]]
+Sent = tuple[Source, Delivered, int]
+"""The last item is the connection's `served_ms` at the delivery."""
+Tagged = tuple[int, Sent]
 
 
 class Deliveries:
@@ -66,13 +75,13 @@ class Deliveries:
     """
 
     def __init__(self, context: ConnectionContext) -> None:
-        self.prefetch = Prefetch()
-        self.unsettled: Unsettled[tuple[Source, Delivered]] = Unsettled()
+        self.prefetch = Prefetch(may_adjust=context.may_be_celery)
+        self.unsettled: Unsettled[Sent] = Unsettled()
         self._context = context
         self._sources: dict[Source, None] = {}
         self._uncommitted: list[tuple[list[Tagged], Outcome]] = []
         self._pool, self._user = context.listener.pools["amqp_channels"], context.session.caller.principal
-        self.held_bytes = self._unsettled_count = self._charged_bytes = 0
+        self.held_bytes = self._unsettled_count = self._charged_bytes = self._next_search_ms = 0
         self._is_released = False
         self._pool.check(self._user, CHANNEL_BYTES)
         self.recount()
@@ -118,6 +127,8 @@ class Deliveries:
         return len(self._sources)
 
     def add(self, source: Source) -> None:
+        if (owner := self._context.session.owner) is not None:
+            source.holder.connection_id = owner.connection_id
         self._sources[source] = None
         self.recount()
 
@@ -136,11 +147,11 @@ class Deliveries:
     def settle(self, taken: list[Tagged], outcome: Outcome) -> None:
         """Report the outcome of deliveries that were taken from `unsettled`."""
         if len(taken) == 1:
-            source, delivered = taken[0][1]
+            source, delivered, _ = taken[0][1]
             self._settle(source, (delivered,), outcome)
             return
         by_source: dict[Source, list[Delivered]] = {}
-        for _, (source, delivered) in taken:
+        for _, (source, delivered, _) in taken:
             by_source.setdefault(source, []).append(delivered)
         for source, deliveries in by_source.items():
             self._settle(source, deliveries, outcome)
@@ -155,6 +166,30 @@ class Deliveries:
             self.prefetch.count(source.window, -count)
         if source.is_retired:
             self.retire(source)
+
+    def find_overdue(self) -> tuple[NamedQueue, int] | None:
+        """Return the queue and the timeout of a delivery that the client has not settled in time."""
+        now_ms = self._context.served_ms - TIMEOUT_MARGIN_MS
+        if not self.unsettled or now_ms < max(self._next_search_ms, next(iter(self.unsettled))[2]):
+            return None
+        timeouts = {one: ms for one in self._sources if one.unsettled_count and (ms := self._timeout_ms(one))}
+        if not timeouts:
+            return None
+        latest_ms = now_ms - min(timeouts.values())
+        for count, (source, _, sent_ms) in enumerate(self.unsettled):
+            if sent_ms > latest_ms:
+                break
+            if source in timeouts and sent_ms + timeouts[source] <= now_ms:
+                return source.queue, timeouts[source]
+            self._next_search_ms = now_ms + count // SEARCHED_PER_MS
+        return None
+
+    def _timeout_ms(self, source: Source) -> int:
+        """0 means none. A policy may have changed the queue since the delivery."""
+        listener = self._context.listener
+        queue = listener.find_queue(source.queue.virtual_host, source.queue.name) or source.queue
+        timeout_ms = source.timeout_ms or queue.options.consumer_timeout_ms
+        return listener.consumer_timeout_ms if timeout_ms is None else timeout_ms
 
     def settle_at_commit(self, taken: list[Tagged], outcome: Outcome) -> None:
         if taken:

@@ -60,7 +60,9 @@ class Fetchers:
         method = methods.encode(
             number,
             methods.Basic.GetOk,
-            delivery_tag=self._deliveries.unsettled.add(None if is_no_ack else (source, receipt(delivered))),
+            delivery_tag=self._deliveries.unsettled.add(
+                None if is_no_ack else (source, receipt(delivered), context.served_ms)
+            ),
             redelivered=delivered.is_redelivered,
             exchange=exchange,
             routing_key=key,

@@ -42,6 +42,11 @@ class ClientProperties(NamedTuple):
         """Whether any close before `connection.open-ok` means "access denied" to it, as to pika and Go's client."""
         return self.product.startswith(("Pika", "AMQP 0.9.1 Client"))
 
+    @property
+    def may_be_celery(self) -> bool:
+        """Celery raises the prefetch count for each task that is not due yet, and stalls if that has no effect."""
+        return self.product.startswith(("py-amqp", "librabbitmq", "rabbitmq-c"))
+
 
 class Tuning(NamedTuple):
     """The limits of a connection."""

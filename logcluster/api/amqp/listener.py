@@ -14,8 +14,10 @@ from logcluster.broker.authentication.identity import Peer
 from logcluster.broker.authentication.logins import Login
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.model.limits import KIB, MIB
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.rpc.lane.network import LaneProtocol
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.log_rate_limit import LogRateLimit
 
 RULES: Final = PortRules(
     "amqp",
@@ -60,11 +62,15 @@ class AmqpListener(ClientListener):
         offer: Tuning,
         random_id: Callable[[], bytes],
         is_disk_full: Callable[[], bool],
+        find_queue: Callable[[str, str], NamedQueue | None],
     ) -> None:
         super().__init__(accept, services, RULES)
         self.requests, self.cluster_id, self.offer = requests, cluster_id, offer
         self.random_id, self.is_disk_full = random_id, is_disk_full
+        self.find_queue = find_queue
+        self.consumer_timeout_ms = 0
         self.totals = Totals()
+        self._timeouts = LogRateLimit(self.clock, RULES.check_interval_ms)
 
     def reportable(self, error: Exception) -> AmqpError:
         """Return what the client is told about an error. The text of an unexpected one stays in the log."""
@@ -80,6 +86,16 @@ class AmqpListener(ClientListener):
             principal, total = "" if login is None else login.caller.principal, self.ended_total
             log.warning(
                 "amqp_connection_ended", address=peer.address, principal=principal, reason=reason, ended_total=total
+            )
+
+    def log_timeout(self, principal: str, queue: NamedQueue, timeout_ms: int) -> None:
+        if self._timeouts.is_due():
+            log.warning(
+                "amqp_consumer_timed_out",
+                principal=principal,
+                virtual_host=queue.virtual_host,
+                queue=queue.name,
+                timeout_ms=timeout_ms,
             )
 
     def log_refusal(self) -> None:

@@ -6,24 +6,17 @@ import sys
 from typing import Final
 
 from logcluster.model.limits import MIB
-from logcluster.model.routing.entries import NamedQueue
 
 CREDIT_FIRST: Final = 16
 """The credit of a consumer until the size of its messages is known."""
 CREDIT_MAX: Final = 1_000
 CREDIT_BYTES_MAX: Final = 4 * MIB
 """Credit is limited whatever the prefetch, because the messages on their way need memory if the socket fills."""
-
-
-def first_credit(queue: NamedQueue) -> int:
-    """Return the most credit that a new consumer of the queue gets.
-
-    A slow start would lose most of a burst if the queue discards messages that have to wait. It would save nothing
-    with a light queue, whose messages are in this broker's memory already.
-    """
-    options = queue.options
-    discards = options.message_ttl_ms == 0 or options.length_max is not None or options.size_bytes_max is not None
-    return CREDIT_MAX if discards or queue.owner is not None else CREDIT_FIRST
+RESERVE_MAX: Final = 100_000
+BLOCKED_RESERVE_MAX: Final = 200
+"""RabbitMQ hands about this many messages to a consumer whose socket is full."""
+UNCLAIMED_CHECKS: Final = 3
+"""A prefetch count is meant for the running consumers if no new one starts within this many checks."""
 
 
 class Window:
@@ -32,15 +25,17 @@ class Window:
     Attributes:
         limit: its prefetch count; 0 is unlimited.
         credit: deliveries that it has asked for and not received.
+        reserve: see `Consumer.grant` and `Consumer.withdraw`.
     """
 
-    __slots__ = ("credit", "credit_max", "is_no_ack", "limit", "unsettled_count")
+    __slots__ = ("credit", "credit_max", "is_blocked", "is_no_ack", "limit", "reserve", "unsettled_count")
 
     def __init__(self, limit: int, *, is_no_ack: bool) -> None:
         self.limit = limit
         self.is_no_ack = is_no_ack
         self.unsettled_count = 0
-        self.credit = 0
+        self.credit = self.reserve = 0
+        self.is_blocked = False
         self.credit_max = CREDIT_FIRST
 
     def received(self, count: int, size_bytes: int) -> None:
@@ -52,31 +47,48 @@ class Window:
 class Prefetch:
     """Applies the per-consumer limit and the limit that all consumers of the channel share.
 
+    Args:
+        may_adjust: the client may expect a new per-consumer limit to apply to its running consumers, as Celery does.
+
     Attributes:
         shared_limit: the prefetch count of `basic.qos` with `global`; 0 is unlimited.
         restriction: the highest prefetch count while the user is short of memory; otherwise 0.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, may_adjust: bool = False) -> None:
         self.shared_limit = 0
         self.restriction = 0
         self._limit = 0
         self._unsettled_count = 0
         self._windows: dict[Window, None] = {}
-        self._earlier_limits: dict[Window, int] = {}
+        self._may_adjust = may_adjust
+        self._is_adjusting = False
+        self._checks_left = 0
 
     def set_limit(self, limit: int) -> None:
-        """Set the per-consumer limit. It applies to running consumers too, which Celery needs for delayed tasks."""
-        self._limit = limit
-        self._earlier_limits = {window: window.limit for window in self._windows}
+        """Set the limit of later consumers. As in RabbitMQ, that ends the shared limit."""
+        self._limit, self.shared_limit = limit, 0
+        if self._is_adjusting or self._checks_left:
+            self._adjust()
+        elif self._may_adjust and self._windows:
+            self._checks_left = UNCLAIMED_CHECKS
+
+    def check(self) -> bool:
+        """Call this every second. Return whether the limits of running consumers have changed."""
+        if self._checks_left == 1:
+            self._adjust()
+            return True
+        self._checks_left = max(0, self._checks_left - 1)
+        return False
+
+    def _adjust(self) -> None:
+        self._is_adjusting, self._checks_left = True, 0
         for window in self._windows:
-            window.limit = limit
+            window.limit = self._limit
 
     def add(self, *, is_no_ack: bool) -> Window:
-        """Add a consumer. The last `set_limit` was evidently meant for it, so the others get their limits back."""
-        for window, limit in self._earlier_limits.items():
-            window.limit = limit
-        self._earlier_limits = {}
+        """Add a consumer. The last `set_limit` was evidently meant for it."""
+        self._is_adjusting, self._checks_left = False, 0
         window = Window(self._limit, is_no_ack=is_no_ack)
         self._windows[window] = None
         return window
@@ -84,10 +96,12 @@ class Prefetch:
     def remove(self, window: Window) -> None:
         """Remove a consumer. Its unsettled messages still count towards the shared limit."""
         self._windows.pop(window, None)
-        self._earlier_limits.pop(window, None)
 
     def room(self, window: Window) -> int:
-        """Return how many more messages the client may be sent for this consumer."""
+        """Return how many more messages the client may be sent for this consumer.
+
+        Each consumer is offered all of the shared room, or one with an empty queue would keep it from the others.
+        """
         if window.is_no_ack:
             return sys.maxsize
         room = window.limit - window.unsettled_count if window.limit else sys.maxsize
@@ -96,13 +110,6 @@ class Prefetch:
         if self.restriction:
             room = min(room, self.restriction - window.unsettled_count)
         return max(0, room)
-
-    def wanted_credit(self, window: Window) -> int:
-        """Return the credit that the consumer should have.
-
-        Each consumer is offered all of the shared room, or one with an empty queue would keep it from the others.
-        """
-        return min(self.room(window), window.credit_max)
 
     def count(self, window: Window, change: int) -> None:
         """Count messages that were sent (positive) or settled (negative)."""

@@ -69,6 +69,10 @@ class Publisher:
         self._uncommitted_bytes = 0
         self._is_closed = False
 
+    @property
+    def oldest_write(self) -> Confirmation | None:
+        return next(iter(self._confirms.writes), None)
+
     def publish(self, incoming: Incoming) -> Awaitable[None] | None:
         """Publish a message. If something is returned, the channel must await it before its next command."""
         if not (self._context.gate.is_open() and self._context.session.can_route):

@@ -62,6 +62,9 @@ class Topology:
         if method.passive or name == REPLY_QUEUE or name.startswith(f"{REPLY_QUEUE}."):
             name = self.queue_name(name)
             counts = await self._session.check_queue(name)
+        elif method.arguments.get("x-delayed-retry-type", "disabled") != "disabled":
+            # The catalog accepts it, because older backups may contain it.
+            raise precondition_failed("invalid arg 'x-delayed-retry-type': this broker does not delay redeliveries")
         else:
             queue, counts = await self._session.declare_queue(
                 name,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Generic, TypeVar
 
 from logcluster.api.amqp.errors import precondition_failed
@@ -20,6 +20,10 @@ class Unsettled(Generic[Entry]):
 
     def __len__(self) -> int:
         return len(self._entries)
+
+    def __iter__(self) -> Iterator[Entry]:
+        """Iterate from the oldest delivery on."""
+        return iter(self._entries.values())
 
     def add(self, entry: Entry | None) -> int:
         """Return the next tag. None stands for a delivery that needs no acknowledgement."""

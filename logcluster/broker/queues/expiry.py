@@ -14,6 +14,8 @@ from logcluster.runtime.clock import Clock
 EXPIRY_MS_MAX: Final = 10**18
 GRACE_MS: Final = 100
 """How long a record with a time to live of 0 is kept for a worker that has asked for it."""
+AWAITED_MS: Final = 5_000
+"""How long a record outlasts its time to live or a length limit, if a consumer had room for it when it arrived."""
 FRESH_MS: Final = 1_000
 """Such a record must be read this soon after its timestamp, or the worker was not waiting when it arrived."""
 AHEAD_MS_MAX: Final = 60_000
@@ -30,9 +32,12 @@ class MessageExpiry:
     Attributes:
         applied_rule: the `rule` that the expiry times of the records in memory are based on.
         has_doubtful_times: some of them must be computed again once the cluster time is certain.
+        awaited_offset: the relay's consumers have had room since this was the end of the log.
+        has_graced: a record has been given more time for them.
     """
 
-    __slots__ = ("_clock", "_credit", "_group", "_is_delay_queue", "_replica", "applied_rule", "has_doubtful_times")
+    __slots__ = ("_clock", "_credit", "_group", "_is_delay_queue", "_replica", "applied_rule", "awaited_offset",
+                 "has_doubtful_times", "has_graced")  # fmt: skip
 
     def __init__(self, group: str, replica: Replica, clock: Clock, credit: Callable[[], int]) -> None:
         self._group = group
@@ -40,7 +45,8 @@ class MessageExpiry:
         self._clock = clock
         self._credit = credit
         self.applied_rule = self.rule
-        self.has_doubtful_times = self._is_delay_queue = False
+        self.has_doubtful_times = self._is_delay_queue = self.has_graced = False
+        self.awaited_offset: int | None = None
 
     @property
     def is_outdated(self) -> bool:
@@ -100,25 +106,48 @@ class MessageExpiry:
             return False
         return self._is_delay_queue
 
-    def of_unread(self, cut: CutBatch, core: QueuePartitionState) -> tuple[Sequence[tuple[int, int]], list[int]]:
+    def of_unread(self, cut: CutBatch, core: QueuePartitionState) -> tuple[Sequence[tuple[int, int]], dict[int, int]]:
         """As `times`, for the records that the queue is about to add.
 
         A time to live of 0 is over before the record is committed. As many such records as workers are waiting for get
-        a short grace period. Their offsets are returned too, for `expire_after_delivery`.
+        a short grace period. Their times without it are returned too, for `expire_after_delivery`.
         """
         times = self.times(cut)
         if not times:
-            return (), []
+            return (), {}
         read_offset, wall_ms = core.read_offset, self._clock.now_ms()
         times = [item for item in times if item[0] >= read_offset]
+        if awaited := self._awaited(times, core):
+            self.has_graced = True
+            return _prolonged(times, awaited), awaited
         due = [item for item in times if wall_ms - FRESH_MS <= item[1] <= wall_ms + GRACE_MS]
         if not due or not self.is_topics_queue:
-            return times, []
+            return times, {}
         timestamps = dict(zip(cut.offsets, timestamps_of(cut), strict=True))
         immediate = [offset for offset, time_ms in due if 0 <= timestamps[offset] - time_ms <= GRACE_MS]
         graced = immediate[: max(0, self._credit() - core.ready_count)] if immediate else []
-        return list((dict(times) | dict.fromkeys(graced, wall_ms + GRACE_MS)).items()), graced
+        return list((dict(times) | dict.fromkeys(graced, wall_ms + GRACE_MS)).items()), dict.fromkeys(graced, 1)
+
+    def of_scanned(self, cut: CutBatch, core: QueuePartitionState) -> Sequence[tuple[int, int]]:
+        """As `times`, for records that may be delivered ahead of their turn."""
+        times = self.times(cut)
+        return _prolonged(times, self._awaited(times, core))
+
+    def _awaited(self, times: Sequence[tuple[int, int]], core: QueuePartitionState) -> dict[int, int]:
+        """Return the times that could pass on the way to a waiting consumer, by offset."""
+        if self.awaited_offset is None or core.policy.is_paused:
+            return {}
+        soon_ms = self._clock.now_ms() + AWAITED_MS
+        if not (soon := [item for item in times if item[1] <= soon_ms]):
+            return {}
+        end_offset, gap = self._replica.last_stable_offset, self.gap
+        offsets = range(self.awaited_offset, end_offset - core.waiting.counts(end_offset).ready + self._credit())
+        return {offset: time_ms for offset, time_ms in soon if offset in offsets and time_ms not in gap}
 
     def end(self) -> None:
         """Drop the reference to the queue's group."""
         self._credit = int
+
+
+def _prolonged(times: Sequence[tuple[int, int]], awaited: dict[int, int]) -> list[tuple[int, int]]:
+    return [(offset, time_ms + AWAITED_MS if offset in awaited else time_ms) for offset, time_ms in times]

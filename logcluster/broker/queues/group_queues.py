@@ -52,6 +52,9 @@ class DirectWorker(Protocol):
     def credit(self) -> int:
         """How many records it is waiting for."""
 
+    def connection_holding(self, offset: int) -> str | None:
+        """The ID of the AMQP connection that holds a record, if it is known."""
+
     def on_queue_changed(self) -> None:
         """Records may be available, or a change has been stored."""
 

@@ -481,7 +481,7 @@ class LogReader:
         cut, default = batch.cut, core.policy.default_priority
         if not default and not any(map(may_have_priority, cut.records)):
             return []
-        find = partial(prioritized, cut, dict(self._expiry.times(cut)), default)
+        find = partial(prioritized, cut, dict(self._expiry.of_scanned(cut, core)), default)
         return await self._environment.disk.run(find) if len(cut.offsets) > SCANNED_AT_ONCE_COUNT_MAX else find()
 
     async def _read_at(self, offset: int, record_count: int) -> CommittedRead:

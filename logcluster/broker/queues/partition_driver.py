@@ -76,6 +76,7 @@ class QueuePartitionDriver:
         changed: notified when records may be available, and at the end. Its waiters make the queue read ahead.
         failure: why the state cannot be loaded at present.
         limit, pin: set by the topic's supervisor. `pin` is the message and hint of the stall `log-pinned`.
+        pinned_bytes: the size of the finished records that this queue keeps on disk, also set by the supervisor.
         held_back: set by the stall check: the offset of the oldest open transaction, and when it was first seen.
     """
 
@@ -105,6 +106,7 @@ class QueuePartitionDriver:
         self.is_over = False
         self.limit: Limit | None = None
         self.pin: tuple[str, str] | None = None
+        self.pinned_bytes = 0
         self.held_back: tuple[int, int] | None = None
         self.credit = credit
         self.budget = QueueBudget(group, leadership, environment, consumer)
@@ -449,6 +451,24 @@ class QueuePartitionDriver:
         if self.reader.fifo is not None and self.reader.fifo.is_holding_back:
             return True
         return self.reader.is_waiting_for_store or (self.limit is not None and self.limit.is_holding_back)
+
+    @property
+    def is_awaited(self) -> bool:
+        """See `set_awaited`."""
+        return self._expiry.awaited_offset is not None and not self._policy.is_paused
+
+    def set_awaited(self, is_awaited: bool) -> None:
+        """Note whether the relay's consumers have caught up and have room for more.
+
+        New records then wait only for the brokers, so neither their time to live nor a length limit ends them at once.
+        """
+        expiry = self._expiry
+        expiry.awaited_offset = self.leadership.replica.last_stable_offset if is_awaited else None
+        if not is_awaited and self.core is not None and (expiry.has_graced or self.limit is not None):
+            if expiry.has_graced and self.core.waiting.read_count:
+                self.core.end_grace()
+            expiry.has_graced = False
+            self._touch()
 
     def share(self, worker_count: int) -> int:
         """How many records one of so many waiting workers may have; 0: there are none."""

@@ -302,13 +302,14 @@ class LightQueues:
 class LightHolder:
     """A `Consumer` of a light queue, or a `Fetcher` if it has no receiver. Outcomes take effect immediately."""
 
-    __slots__ = ("_host", "_hosted", "_is_closed", "receiver")
+    __slots__ = ("_host", "_hosted", "_is_closed", "connection_id", "receiver")
 
     def __init__(self, host: LightQueues, hosted: _Hosted, receiver: Receiver | None) -> None:
         self._host = host
         self._hosted = hosted
         self._is_closed = False
         self.receiver = receiver
+        self.connection_id = 0
 
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
         state, offsets = self._hosted.state, [delivered.offset for delivered in deliveries]
@@ -330,13 +331,14 @@ class LightHolder:
         self._is_closed = True
         self._leave(is_keeping=False)
 
-    def grant(self, count: int) -> None:
+    def grant(self, count: int, reserve: int = 0) -> None:
         state = self._hosted.state
         state.consumers.grant(self, count)
+        state.consumers.set_reserve(self, reserve)
         if state.can_deal:
             self._host.touch(self._hosted)
 
-    def withdraw(self) -> None:
+    def withdraw(self, reserve: int = 0) -> None:
         self._hosted.state.consumers.withdraw(self)
 
     def give_back(self, deliveries: Sequence[Delivered]) -> None:

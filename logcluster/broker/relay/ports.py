@@ -38,6 +38,9 @@ class Holder(Protocol):
     It keeps them across leader changes, and for any length of time.
     """
 
+    connection_id: int
+    """Set by the listener, so that the leader can tell operators who holds a message."""
+
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
         """Report an outcome. It is retried until it is stored, or the queue is gone. A `receipt` is enough."""
 
@@ -54,11 +57,19 @@ class Holder(Protocol):
 class Consumer(Holder, Protocol):
     """A subscription to a queue. It starts without credit, so that the listener can respond first."""
 
-    def grant(self, count: int) -> None:
-        """Allow `count` more deliveries. Settling grants nothing: the listener owns the prefetch window."""
+    def grant(self, count: int, reserve: int = 0) -> None:
+        """Allow `count` more deliveries. Settling grants nothing: the listener owns the prefetch window.
 
-    def withdraw(self) -> None:
-        """Take back the unused credit. Deliveries that are already on their way still arrive."""
+        Args:
+            reserve: how many more than its credit the client has room for. They may be delivered too.
+        """
+
+    def withdraw(self, reserve: int = 0) -> None:
+        """Take back the unused credit. Deliveries that are already on their way still arrive.
+
+        Args:
+            reserve: how many new messages a durable queue keeps for a moment, because the socket may drain.
+        """
 
     async def cancel(self) -> None:
         """Stop deliveries; none arrives after this returns. The consumer keeps its unsettled messages."""

@@ -12,7 +12,7 @@ Plain redelivery gives up the latter: a record does not rest, so that no later o
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from logcluster.core.cluster_time import NO_GAP
@@ -270,11 +270,11 @@ class Backlog:
                 history.expires_at_ms = expires_at_ms
                 self.delivery_states.change(history)
 
-    def expire_after_delivery(self, offsets: Iterable[int]) -> None:
-        """Give untracked records an expiry time in the past. While they wait, they still expire at the former time."""
-        for offset in offsets:
+    def expire_after_delivery(self, times: Mapping[int, int]) -> None:
+        """Give untracked records earlier expiry times. While they wait, they still expire at the former ones."""
+        for offset, expires_at_ms in times.items():
             if offset in self._expiries and offset not in self.delivery_states.kept:
-                self._expiries[offset] = 1
+                self._expiries[offset] = expires_at_ms
 
     def unfinished(self, from_offset: int, count_max: int, *, includes_parked: bool = True) -> list[int]:
         """Offsets of unfinished records that have been read, ascending."""

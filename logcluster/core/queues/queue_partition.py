@@ -11,7 +11,7 @@ named `wall_ms` are wall-clock times, used for delays and time to live. The call
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -690,9 +690,13 @@ class QueuePartitionState:
             if offset not in self._locks.held:
                 self._backlog.set_delay(offset, time_ms, wall_ms)
 
-    def expire_after_delivery(self, offsets: Iterable[int]) -> None:
-        """Let records expire when their next delivery ends without an accept, even before their expiry time."""
-        self._backlog.expire_after_delivery(offsets)
+    def expire_after_delivery(self, times: Mapping[int, int]) -> None:
+        """Give records earlier expiry times, which apply once their next delivery ends without an accept."""
+        self._backlog.expire_after_delivery(times)
+
+    def end_grace(self) -> None:
+        """Apply the times of `expire_after_delivery` now."""
+        self._backlog.set_gap(self._backlog.gap)
 
     def expire_below(self, end_offset: int, count_max: int, wall_ms: int) -> bool:
         """End the records that retention is about to delete. Call this repeatedly until it returns True.

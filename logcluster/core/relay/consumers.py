@@ -1,4 +1,8 @@
-"""The consumers of one queue, their credit, and which of them receives each message."""
+"""The consumers of one queue, their credit, and which of them receives each message.
+
+Credit bounds the messages on their way to a consumer. What its prefetch count allows beyond that is its reserve, which
+keeps that bound from deciding who receives a message, or whether anybody does.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +18,12 @@ Item = TypeVar("Item")
 
 
 class _Consumer:
-    __slots__ = ("credit", "priority")
+    __slots__ = ("credit", "is_blocked", "priority", "reserve")
 
     def __init__(self, priority: int) -> None:
         self.priority = priority
-        self.credit = 0
+        self.credit = self.reserve = 0
+        self.is_blocked = False
 
 
 class QueueConsumers(Generic[Key]):
@@ -31,9 +36,19 @@ class QueueConsumers(Generic[Key]):
     Attributes:
         credit: how many messages `deal` can place now.
         active: the single active consumer, or None.
+        starved: the consumers that have a reserve but no credit.
     """
 
-    __slots__ = ("_consumers", "_is_exclusive", "_is_single_active", "_rings", "active", "credit")
+    __slots__ = (
+        "_consumers",
+        "_is_exclusive",
+        "_is_single_active",
+        "_reserve",
+        "_rings",
+        "active",
+        "credit",
+        "starved",
+    )
 
     def __init__(self, *, is_single_active: bool = False) -> None:
         self._is_single_active = is_single_active
@@ -41,8 +56,9 @@ class QueueConsumers(Generic[Key]):
         self._consumers: dict[Key, _Consumer] = {}
         self._rings: dict[int, OrderedDict[Key, _Consumer]] = {}
         """The consumers that can receive a message, by priority, in the order of their turns."""
-        self.credit = 0
+        self.credit = self._reserve = 0
         self.active: Key | None = None
+        self.starved: dict[Key, None] = {}
 
     def __len__(self) -> int:
         return len(self._consumers)
@@ -77,7 +93,7 @@ class QueueConsumers(Generic[Key]):
         """Remove a consumer. Return whether it was there."""
         if key not in self._consumers:
             return False
-        self._leave_ring(key)
+        self.withdraw(key)
         consumers = self._consumers
         del consumers[key]
         self._is_exclusive = False
@@ -101,16 +117,67 @@ class QueueConsumers(Generic[Key]):
         if consumer is None or count <= 0:
             return
         consumer.credit += count
+        if self.starved:
+            self.starved.pop(key, None)
         if key in self._rings.get(consumer.priority, ()):
             self.credit += count
         elif not self._is_single_active or key == self.active:
             self._join_ring(key)
 
     def withdraw(self, key: Key) -> None:
-        """Take back a consumer's unused credit. An unknown key is ignored."""
+        """Take back a consumer's unused credit and its reserve. An unknown key is ignored."""
         if key in self._consumers:
             self._leave_ring(key)
             self._consumers[key].credit = 0
+            self.set_reserve(key, 0)
+
+    def set_reserve(self, key: Key, count: int, *, is_blocked: bool = False) -> None:
+        """Replace a consumer's reserve. Others do not wait for one that `is_blocked`. An unknown key is ignored."""
+        if (consumer := self._consumers.get(key)) is not None:
+            self._reserve += count - consumer.reserve
+            consumer.reserve, consumer.is_blocked = count, is_blocked
+            if count and not consumer.credit:
+                self.starved[key] = None
+            elif self.starved:
+                self.starved.pop(key, None)
+
+    def advance(self, key: Key, count_max: int) -> None:
+        """Turn part of a consumer's reserve into credit."""
+        reserve = self._consumers[key].reserve
+        self.set_reserve(key, max(0, reserve - count_max))
+        self.grant(key, min(reserve, count_max))
+
+    @property
+    def room(self) -> int:
+        """How many messages the consumers are waiting for."""
+        return self.credit + (self._reserve if self.active is None else self._consumers[self.active].reserve)
+
+    def awaited(self) -> list[Key]:
+        """Return the consumers that keep their turn, because their next credit is on its way."""
+        return [key for key in self.starved if not self._consumers[key].is_blocked and self.active in (None, key)]
+
+    def count_in_turn(self, count_max: int) -> int:
+        """Return how many messages `deal` can place without passing over a consumer that has a reserve."""
+        if not self._reserve or len(self._consumers) == 1:
+            return min(count_max, self.credit)
+        count, awaited = 0, max([self._consumers[key].priority for key in self.awaited()], default=None)
+        for priority in sorted(self._rings, reverse=True):
+            if count >= count_max or (awaited is not None and awaited >= priority):
+                break
+            turns = list(islice(self._rings[priority].values(), count_max))
+            rounds = min([one.credit for one in turns if one.reserve], default=0)
+            count += sum([min(one.credit, rounds or count_max) for one in turns])
+            if rounds:
+                break
+        return min(count, count_max)
+
+    def challenger(self) -> Key | None:
+        """Return the next single active consumer, if it has a higher priority than the current one."""
+        if self.active is None:
+            return None
+        consumers = self._consumers
+        best = max(consumers, key=lambda key: consumers[key].priority)
+        return best if consumers[best].priority > consumers[self.active].priority else None
 
     def credit_of(self, key: Key) -> int:
         """Return a consumer's unused credit."""
@@ -135,6 +202,8 @@ class QueueConsumers(Generic[Key]):
                     ring.move_to_end(key)
                 else:
                     del ring[key]
+                    if consumer.reserve:
+                        self.starved[key] = None
             if not ring:
                 del self._rings[priority]
             position = stop

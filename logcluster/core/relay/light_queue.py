@@ -127,6 +127,9 @@ class LightQueue(Generic[Key]):
         for message, memory_bytes in zip(messages, sizes, strict=True):
             self._memory.add(self.user, message, memory_bytes)
             entry = self._new_entry(message, memory_bytes, max(now_ms, stamp_ms))
+            if self.consumers.starved and not self.ready_count:
+                for key in self.consumers.awaited():
+                    self.consumers.advance(key, 1)
             if self.consumers.credit and not self.ready_count:
                 # A message that does not have to wait neither expires nor counts towards a length limit.
                 self._hand_out([entry])

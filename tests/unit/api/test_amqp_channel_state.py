@@ -41,21 +41,27 @@ def test_tags_are_taken_once_and_restored_in_order() -> None:
     assert [tag for tag, _ in unsettled.take(0, is_multiple=True)] == [1, 3, 4]
 
 
-def test_a_qos_before_another_consumer_leaves_the_first_one_its_limit() -> None:
+def test_repeated_prefetch_counts_of_celery_apply_at_once() -> None:
+    prefetch = Prefetch(may_adjust=True)
+    prefetch.set_limit(4)
+    window = prefetch.add(is_no_ack=False)
+    for limit in (4, 5, 6, 5):
+        prefetch.set_limit(limit)
+        assert prefetch.room(window) == limit
+
+
+def test_a_prefetch_count_for_consumers_ends_the_shared_one() -> None:
     prefetch = Prefetch()
-    prefetch.set_limit(10)
-    first = prefetch.add(is_no_ack=False)
-    prefetch.set_limit(1)
-    assert prefetch.room(first) == 1
-    second = prefetch.add(is_no_ack=False)
-    assert (prefetch.room(first), prefetch.room(second)) == (10, 1)
+    prefetch.shared_limit = 3
+    prefetch.set_limit(5)
+    assert prefetch.room(prefetch.add(is_no_ack=False)) == 5
 
 
 def test_large_messages_get_little_credit_without_a_prefetch() -> None:
     prefetch = Prefetch()
     window = prefetch.add(is_no_ack=True)
     window.received(2, 4 << 20)
-    assert prefetch.wanted_credit(window) == 2
+    assert window.credit_max == 2
 
 
 class SteppingClock:

@@ -7,7 +7,6 @@ import asyncio
 import pytest
 from support.sim.consuming_scene import Scene, play
 
-from logcluster.api.amqp.prefetch import first_credit
 from logcluster.broker.relay.consuming import stock
 from logcluster.broker.relay.consuming.attachment import GATHER_MS
 from logcluster.core.queues.relayed import PASSED_COUNT_MAX
@@ -312,18 +311,5 @@ def test_a_queue_expires_only_while_it_is_unused() -> None:
         await scene.count(0)
         await scene.world.sleep_ms(600)
         assert not scene.exists(0)
-
-    play(script, brokers=1)
-
-
-def test_a_new_consumer_gets_a_whole_burst_that_cannot_wait() -> None:
-    async def script(scene: Scene) -> None:
-        await scene.declare(x_message_ttl=0)
-        worker = await scene.consume(0, first_credit(scene.queue))
-        await scene.world.sleep_ms(1_000)
-        scene.world.nodes[0].disk_latency_ms = (120, 120)
-        await scene.publish(100)
-        await scene.world.sleep_ms(2_000)
-        assert worker.offsets == list(range(100))
 
     play(script, brokers=1)

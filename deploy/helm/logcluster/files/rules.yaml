@@ -418,6 +418,13 @@ groups:
         annotations:
           summary: "The queue of group {{ $labels.group }} is stalled in {{ $value }} partitions of topic {{ $labels.topic }}"
           runbook: docs/reference/runbooks.md#logclusterqueuestalled
+      - alert: LogClusterQueuePinsLog
+        expr: sum by (group, topic) (logcluster_queue_pinned_bytes) > 1073741824
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An unfinished record of group {{ $labels.group }} keeps {{ $value | humanize1024 }}B of topic {{ $labels.topic }} on disk"
+          runbook: docs/reference/runbooks.md#logclusterqueuepinslog
       - alert: LogClusterQueueDeadLetters
         expr: sum by (group, topic) (increase(logcluster_queue_dead_letters_total[15m])) > 0
         labels: {severity: warning}

@@ -29,6 +29,7 @@ _TITLES: Final = {
     "transactions-undecided": "Prepared transactions await a decision",
     "queues-blocked": "A failed record blocks a queue",
     "queues-stalled": "A queue is stalled",
+    "queues-log-pinned": "An unfinished record keeps a queue's log on disk",
     "queues-without-workers": "Jobs are waiting for workers",
     "dead-letters": "Dead letters await a decision",
     "standby": "The standby is not up to date",
@@ -149,13 +150,17 @@ def _link(check: Check, view: View) -> Link | None:
         has_one_page = len(groups) == 1 and not any(listing.is_cloud_queue for listing in view.dead_letters or ())
         return Link("Review dead letters", ("queues", *groups, name) if has_one_page else (name,))
     if name.startswith("queues-"):
-        affected = [
-            queue.group
-            for queue in view.queues
-            if {"queues-blocked": queue.blocked_partitions, "queues-stalled": queue.stalled_partitions}.get(
-                name, queue.depth and not queue.workers
-            )
-        ]
+        affected = (
+            [check.subject]
+            if check.subject
+            else [
+                queue.group
+                for queue in view.queues
+                if {"queues-blocked": queue.blocked_partitions, "queues-stalled": queue.stalled_partitions}.get(
+                    name, queue.depth and not queue.workers
+                )
+            ]
+        )
         return Link("View queue", ("queues", *affected)) if len(affected) == 1 else Link("View queues", ("queues",))
     if name.startswith("partitions-"):
         affected = [topic.topic for topic in view.topics if _is_affected(topic, name)]

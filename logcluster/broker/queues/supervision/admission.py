@@ -29,6 +29,8 @@ class Measured(NamedTuple):
     end_offset: int
     is_exact: bool
     """False if `length` is only an upper bound."""
+    awaited_count: int = 0
+    """So many records do not count, because they are on their way to consumers."""
 
 
 class Admission:
@@ -48,7 +50,7 @@ class Admission:
         self._load = load
         self._appended: deque[tuple[int, Length]] = deque()
         """The next offset and the length of each batch that has not been measured yet."""
-        self._appended_count = self._appended_size_bytes = 0
+        self._appended_count = self._appended_size_bytes = self._awaited_count = 0
         self._start_offset = replica.log.log_end_offset
         """Where `_appended` begins."""
         self._retried: dict[int, tuple[int, int]] = {}
@@ -110,7 +112,7 @@ class Admission:
 
     def _present(self) -> tuple[Length | None, bool]:
         """Return the queue's length, or None if it is unknown, and whether it is exact or an upper bound."""
-        (count, size_bytes), end_offset, is_exact = self._measure()
+        (count, size_bytes), end_offset, is_exact, self._awaited_count = self._measure()
         appended = self._appended
         while appended and appended[0][0] <= end_offset:
             self._start_offset, length = appended.popleft()
@@ -125,6 +127,9 @@ class Admission:
 
     def _refusal(self, present: Length | None, batch: Length, *, is_exact: bool) -> LogClusterError | None:
         limits, replica = self._limits, self._replica
+        if present is not None and self._awaited_count:
+            count = present.record_count - self._awaited_count
+            present = Length(count, present.size_bytes) if count > 0 else EMPTY
         if present is not None and limits.admits(present, batch):
             return None
         if present is None or not is_exact:

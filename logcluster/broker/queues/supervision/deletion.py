@@ -6,13 +6,13 @@ Invariant: the log start never passes a record that is unfinished in the stored 
 from __future__ import annotations
 
 import asyncio
-import shlex
 from collections import deque
 from collections.abc import Callable
 from typing import Final
 
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.queues.supervision.pins import describe_pin
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.sizes import total_size_bytes
@@ -20,7 +20,6 @@ from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import MIB
-from logcluster.model.sizes import format_size
 from logcluster.runtime.event_log import get_logger
 
 log = get_logger("queues")
@@ -40,7 +39,6 @@ class FinishedDeletion:
 
     Attributes:
         next_ms: when `run` is due, by the monotonic clock.
-        pinning: the queue whose oldest unfinished record keeps many finished records on disk.
     """
 
     def __init__(
@@ -62,7 +60,12 @@ class FinishedDeletion:
         self._due_offset = 0
         self._is_over = False
         self.next_ms = leadership.replica.clock.monotonic_ms() + INTERVAL_MS
-        self.pinning: QueuePartitionDriver | None = None
+        self._slowest: QueuePartitionDriver | None = None
+
+    @property
+    def pinning(self) -> QueuePartitionDriver | None:
+        """The queue whose oldest unfinished record keeps many finished records on disk."""
+        return self._slowest if self._slowest is not None and self._slowest.pin else None
 
     def end(self) -> None:
         """Delete nothing more."""
@@ -151,26 +154,22 @@ class FinishedDeletion:
             finished_count = (self._stored_offset or 0) - offset
         record_count = replica.log.log_end_offset - replica.start_offset
         size_bytes = total_size_bytes(replica) * finished_count // max(1, record_count)
-        if size_bytes < PINNED_SIZE_BYTES_MIN or offset > max(self._due_offset, replica.start_offset):
+        if size_bytes <= 0 or offset > max(self._due_offset, replica.start_offset):
             self._set_pin(None)
             return
-        group = queue.name.group
-        peek = f"logcluster queue peek {shlex.quote(group)} {replica.topic} -p {replica.index}"
-        hint = f"run `{peek}` to see the record, then settle or drop it, or delete the queue if it is not used"
-        if queue is not self.pinning:
-            partition = str(replica.topic_partition)
-            log.warning("queue_pins_log", group=group, partition=partition, offset=offset, size_bytes=size_bytes)
+        group, is_reported = queue.name.group, queue is self.pinning
         self._set_pin(queue)
-        message = (
-            f"the unfinished record at offset {offset} prevents the deletion of about {format_size(size_bytes)} of "
-            "finished records"
-        )
-        queue.pin = message, hint
+        queue.pinned_bytes = size_bytes
+        if size_bytes >= PINNED_SIZE_BYTES_MIN:
+            queue.pin = describe_pin(self._queues.group(group), queue, offset, size_bytes)
+            if not is_reported:
+                partition = str(replica.topic_partition)
+                log.warning("queue_pins_log", group=group, partition=partition, offset=offset, size_bytes=size_bytes)
 
     def _set_pin(self, queue: QueuePartitionDriver | None) -> None:
-        if self.pinning is not None:
-            self.pinning.pin = None
-        self.pinning = queue
+        if self._slowest is not None:
+            self._slowest.pin, self._slowest.pinned_bytes = None, 0
+        self._slowest = queue
 
 
 def oldest_offset(core: QueuePartitionState) -> int:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.queues.environment import Environment
+from logcluster.broker.queues.expiry import AWAITED_MS
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.reading import (
     READ_SIZE_BYTES_MAX,
@@ -103,14 +104,21 @@ class LengthLimit:
         if core is None or not self._queue.credit():
             self._due_offset = end_offset
         elif self._due_offset < end_offset and self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(HEAD_START_MS / 1000, self._on_timer, end_offset)
+            self._start_timer(end_offset, AWAITED_MS)
         was_holding_back, self.is_holding_back = self.is_holding_back, core is None or not self._apply(core)
         if not self.is_holding_back:
             self._applied_offset = self._due_offset
             if was_holding_back:
                 self._queue.look_again()
 
-    def _on_timer(self, end_offset: int) -> None:
+    def _start_timer(self, end_offset: int, left_ms: int) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(HEAD_START_MS / 1000, self._on_timer, end_offset, left_ms - HEAD_START_MS)
+
+    def _on_timer(self, end_offset: int, left_ms: int) -> None:
+        if left_ms > 0 and self._queue.is_awaited and self._core is not None:
+            self._start_timer(end_offset, left_ms)
+            return
         self._timer = None
         self._due_offset = max(self._due_offset, end_offset)
         if self._core is not None:
@@ -149,7 +157,7 @@ class LengthLimit:
         return not ready_count or (self._limits.size_bytes_max is None and not self._limits.is_exceeded(ready_count, 0))
 
     async def settle(self) -> None:
-        """Wait until the limit has been applied to all committed records.
+        """Wait until the limit has been applied to all committed records, except those that consumers await.
 
         Raises:
             RemoteStorageUnavailable, RemoteDataDamaged: the backlog cannot be measured.
@@ -158,7 +166,8 @@ class LengthLimit:
         end_offset = self._replica.last_stable_offset
         while self._drops_head and self._core is not None:
             self.on_change()
-            if not self.is_holding_back and (self._applied_offset >= end_offset or self._is_within(end_offset)):
+            is_applied = self._applied_offset >= end_offset or self._queue.is_awaited
+            if not self.is_holding_back and (is_applied or self._is_within(end_offset)):
                 return
             if isinstance(self.failure, STORE_ERRORS):
                 raise self.failure

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Protocol
+from typing import Final, Protocol
 
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
@@ -15,6 +15,9 @@ from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues.length_limits import EMPTY, LengthLimits
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError
 from logcluster.model.ids import TopicIdPartition
+
+AWAITED_COUNT_MAX: Final = 200
+"""A queue that refuses publishers can exceed its limit by this much, if its consumers stop at the wrong moment."""
 
 
 class SupervisorHost(Protocol):
@@ -131,7 +134,10 @@ class Supervisor:
         limit = None if self._queue is None else self._queue.limit
         measured = limit.measure() if isinstance(limit, LengthLimit) else None
         offset = max(self._finished_offset, self.leadership.replica.start_offset)
-        return measured or Measured(EMPTY, offset, is_exact=False)
+        measured = measured or Measured(EMPTY, offset, is_exact=False)
+        if self._queue is not None and self._queue.is_awaited and not self._queue.is_over:
+            return measured._replace(awaited_count=min(self._queue.credit(), AWAITED_COUNT_MAX))
+        return measured
 
     def look(self) -> bool:
         """Keep the queue loaded if it has work. Return whether there is a reason to look again."""

@@ -148,6 +148,7 @@ class Attachment:
                 is_active=holder.id == self._active_id,
                 offsets=holder.held,
                 delivery_counts=holder.held.values(),
+                connection_id=holder.connection_id,
             )
             for holder in self.holders.values()
         }
@@ -245,7 +246,12 @@ class Attachment:
             credited, self._credited = self._credited, {}
             for holder in credited:
                 limit = holder.sent_limit = holder.received_count + holder.credit
-                self._send(Operation(kind=Operation.KIND_CREDIT, holder_id=holder.id, limit=limit))
+                operation = Operation(kind=Operation.KIND_CREDIT, holder_id=holder.id, limit=limit)
+                if holder.reserve:
+                    operation.reserve, operation.is_blocked = holder.reserve, holder.is_blocked
+                if not holder.received_count:
+                    operation.connection_id = holder.connection_id
+                self._send(operation)
 
     def request(self, operation: Operation) -> Request:
         """Send an operation after everything that was reported before, and repeat it until it is answered."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from logcluster.broker.relay.consuming.messages import Event, Operation, encode_batches
 from logcluster.broker.relay.consuming.stock import ACCEPT, FAIL, GIVE_BACK, REJECT, RETURN, Stock, Taken
@@ -11,15 +11,19 @@ from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.core.relay.consumers import QueueConsumers
 from logcluster.model.errors import QueueInExclusiveUse
 from logcluster.model.probes import probe
-from logcluster.model.routing.entries import QueueOptions
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
 from logcluster.wire.status import error_detail
+
+ADVANCE_COUNT_MAX: Final = 1_000
 
 
 class Dispatch:
     """The holders of one queue, over one stock. One task calls its coroutines, one at a time."""
 
-    def __init__(self, stock: Stock, options: QueueOptions) -> None:
+    def __init__(self, stock: Stock, queue: NamedQueue) -> None:
+        options = queue.options
+        self._may_preempt = options.is_single_active_consumer and queue.arguments.get("x-queue-type") == "quorum"
         self.stock = stock
         self.round_size_bytes = 0
         self.consumers: QueueConsumers[Holding] = QueueConsumers(is_single_active=options.is_single_active_consumer)
@@ -61,7 +65,8 @@ class Dispatch:
             self._claim(claims, subscribers)
 
     def _restore_consumer(self, holding: Holding, described: pb.AttachedHolder, *, may_activate: bool) -> None:
-        holding.limit = holding.sent_count = 0
+        holding.limit = holding.reserve = holding.sent_count = 0
+        holding.connection_id = described.connection_id
         if not described.is_consumer:
             self.consumers.remove(holding)
         elif holding in self.consumers:
@@ -93,10 +98,39 @@ class Dispatch:
         if holding not in self.consumers:
             return
         subscriber = holding.subscriber
-        credit = holding.limit - holding.sent_count if subscriber.is_attached and not subscriber.is_stalled else 0
+        left = holding.limit - holding.sent_count
+        credit = max(0, left) if subscriber.is_attached and not subscriber.is_stalled else 0
         if credit < self.consumers.credit_of(holding):
             self.consumers.withdraw(holding)
         self.consumers.grant(holding, credit - self.consumers.credit_of(holding))
+        reserve = max(0, left + holding.reserve - credit) if subscriber.is_attached else 0
+        self.consumers.set_reserve(holding, reserve, is_blocked=holding.is_blocked or subscriber.is_stalled)
+
+    def advance_credit(self) -> None:
+        """Let new consumers continue without their next credit. Their first is small in case the messages are large."""
+        for holding in self.consumers.awaited():
+            if (count := min(ADVANCE_COUNT_MAX, self.stock.fitting_count) - holding.sent_count) > 0:
+                self.consumers.advance(holding, count)
+
+    def hand_over(self) -> bool:
+        """Give a quorum queue to the consumer with the highest priority. Return whether that must wait."""
+        if not self._may_preempt or (challenger := self.consumers.challenger()) is None:
+            return False
+        if self.consumers.active is not None and self.consumers.active.held:
+            return True
+        self.consumers.activate(challenger)
+        return False
+
+    def follow_room(self) -> None:
+        """Tell the queue whether new messages wait only for the brokers, or for the consumers."""
+        consumers, stock = self.consumers, self.stock
+        if not stock.is_awaited:
+            if consumers.credit and stock.ready_count <= consumers.credit:
+                stock.set_awaited(True)
+        elif not consumers.credit:
+            room = consumers.room
+            if not room or (stock.ready_count > room and not consumers.awaited()):
+                stock.set_awaited(False)
 
     async def settle(self, holding: Holding, operation: Operation) -> None:
         """Apply a settlement to those of its deliveries that the holder has."""
@@ -118,8 +152,10 @@ class Dispatch:
 
     async def deliver(self) -> int:
         """Deal one round of messages to the consumers, and return their number."""
-        taken = await self.stock.take(self.consumers.credit)
         self.round_size_bytes = 0
+        if not (count := self.consumers.count_in_turn(self.stock.takeable_count)):
+            return 0
+        taken = await self.stock.take(count, self.consumers.credit)
         by_subscriber: dict[Subscriber, dict[Holding, list[int]]] = {}
         for holding, offsets in self.consumers.deal(list(taken.counts)).items():
             holding.sent_count += len(offsets)
@@ -134,7 +170,7 @@ class Dispatch:
         while True:
             await stock.find_next()
             ready_count = stock.ready_count
-            taken = await stock.take(1)
+            taken = await stock.take(1, 1)
             if taken.counts:
                 hands = {holding: list(taken.counts)}
                 self._send(holding.subscriber, hands, taken, sequence=sequence, ready_count=stock.ready_count)

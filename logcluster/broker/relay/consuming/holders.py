@@ -31,8 +31,9 @@ class DurableHolder:
         last_outcome: the latest request that `flush` waits for.
     """
 
-    __slots__ = ("_attachment", "credit", "error", "held", "id", "is_closed", "is_consumer", "last_outcome",
-                 "options", "received_count", "receiver", "sent_limit")  # fmt: skip
+    __slots__ = ("_attachment", "connection_id", "credit", "error", "held", "id", "is_blocked", "is_closed",
+                 "is_consumer", "last_outcome", "options", "received_count", "receiver", "reserve",
+                 "sent_limit")  # fmt: skip
 
     def __init__(
         self,
@@ -46,8 +47,8 @@ class DurableHolder:
         self.error: LogClusterError | None = None
         self.options = options
         self.held: dict[int, int] = {}
-        self.credit = self.received_count = self.sent_limit = 0
-        self.is_consumer = self.is_closed = False
+        self.credit = self.reserve = self.received_count = self.sent_limit = self.connection_id = 0
+        self.is_consumer = self.is_closed = self.is_blocked = False
         self.last_outcome: Request | None = None
 
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
@@ -85,16 +86,17 @@ class DurableHolder:
         operation = Operation(kind=Operation.KIND_CLOSE, holder_id=self.id, is_forced=self._attachment.is_failing())
         self.last_outcome = self._attachment.request(operation)
 
-    def grant(self, count: int) -> None:
+    def grant(self, count: int, reserve: int = 0) -> None:
         """See `Consumer.grant`."""
-        if self.receiver is not None and count > 0:
+        if self.receiver is not None and (count > 0 or reserve != self.reserve):
             self.credit += count
+            self.reserve, self.is_blocked = reserve, False
             self._attachment.credit_changed(self)
 
-    def withdraw(self) -> None:
+    def withdraw(self, reserve: int = 0) -> None:
         """See `Consumer.withdraw`."""
-        if self.credit:
-            self.credit = 0
+        if self.credit or self.reserve or reserve:
+            self.credit, self.reserve, self.is_blocked = 0, reserve, True
             self._attachment.credit_changed(self)
 
     async def cancel(self) -> None:
@@ -111,7 +113,8 @@ class DurableHolder:
         """See `Fetcher.get`."""
         if self.is_closed:
             raise InvalidRequest("the fetcher is closed")
-        request = self._attachment.request(Operation(kind=Operation.KIND_GET, holder_id=self.id))
+        operation = Operation(kind=Operation.KIND_GET, holder_id=self.id, connection_id=self.connection_id)
+        request = self._attachment.request(operation)
         try:
             event = await self._attachment.call(request)
         except BaseException:

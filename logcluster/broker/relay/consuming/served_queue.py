@@ -33,6 +33,9 @@ GRACE_MS: Final = 1_000
 LEADERSHIP_WAIT_MS: Final = 5_000
 LEADERSHIP_PAUSE_MS_MAX: Final = 50
 READ_RETRY_MS: Final = 100
+RESERVE_MS: Final = 1_000
+"""A consumer loses its reserve if it has no credit for this long. Its broker may be paused, or its socket stay full."""
+CATCH_UP_ROUNDS_MAX: Final = 8
 _DETACH: Final = Operation(kind=Operation.KIND_DETACH)
 _NEED_AN_ANSWER: Final = frozenset(
     {Operation.KIND_CONSUME, Operation.KIND_GET, Operation.KIND_COUNT, Operation.KIND_PURGE, Operation.KIND_DELETE}
@@ -78,7 +81,7 @@ class ServedQueue:
         self._announced: Holding | None = None
         self._last_give_back: tuple[Subscriber, int] | None = None
         """The latest give-back, until it is confirmed."""
-        self._is_leading = self._is_woken = self._is_check_due = self._is_over = False
+        self._is_leading = self._is_woken = self._is_check_due = self._is_over = self._is_timing_reserves = False
         self._waiter: asyncio.Future[None] | None = None
         self._task = environment.scope.spawn(self._run(), name="queue")
 
@@ -111,7 +114,16 @@ class ServedQueue:
     @property
     def credit(self) -> int:
         """See `StockUser`."""
-        return 0 if self._dispatch is None else self._dispatch.consumers.credit
+        dispatch = self._dispatch
+        return 0 if dispatch is None else max(0, dispatch.consumers.room - dispatch.stock.taking_count)
+
+    def connection_holding(self, offset: int) -> str | None:
+        """See `StockUser`."""
+        for (broker_id, _), subscriber in self.subscribers.items():
+            for holding in subscriber.holders.values():
+                if offset in holding.held and holding.connection_id:
+                    return f"{broker_id}:{holding.connection_id}"
+        return None
 
     def on_queue_changed(self) -> None:
         """See `StockUser`."""
@@ -227,7 +239,7 @@ class ServedQueue:
         if self._dispatch is None:
             if self._leadership.is_over:
                 raise NotLeaderOrFollower
-            self._dispatch = Dispatch(Stock(self._leadership, self._environment, self), self._queue.options)
+            self._dispatch = Dispatch(Stock(self._leadership, self._environment, self), self._queue)
         return self._dispatch
 
     async def _open(self) -> Dispatch:
@@ -242,6 +254,7 @@ class ServedQueue:
             self._dispatch = self._announced = None
             dispatch.stock.close()
             return False
+        is_handing_over = dispatch.hand_over()
         if dispatch.consumers.active is not self._announced:
             active = self._announced = dispatch.consumers.active
             for subscriber in self.subscribers.values():
@@ -255,17 +268,49 @@ class ServedQueue:
                 subscriber.is_stalled = not subscriber.is_stalled
                 for holding in subscriber.holders.values():
                     dispatch.update_credit(holding)
-        if self._last_give_back is not None or not dispatch.consumers.credit or not dispatch.stock.has_ready:
+        self._follow_room(dispatch)
+        if self._last_give_back is not None or is_handing_over or not dispatch.consumers.credit:
             return False
         try:
             count = await dispatch.deliver()
         except LogClusterError:  # the queue reports the unreadable log as a stall
             await self._environment.clock.sleep_ms(READ_RETRY_MS)
             return True
+        if not count:
+            return False
+        self._follow_room(dispatch)
         self._environment.turns.spend(10 + 2 * count)
         if dispatch.round_size_bytes > 2 * ROUND_SIZE_BYTES:
             await self._environment.turns.rest(dispatch.round_size_bytes)
-        return count > 0
+        return True
+
+    def _follow_room(self, dispatch: Dispatch) -> None:
+        dispatch.follow_room()
+        if dispatch.consumers.starved and not self._is_timing_reserves:
+            self._is_timing_reserves = True
+            sent_counts = {holding: holding.sent_count for holding in dispatch.consumers.starved}
+            asyncio.get_running_loop().call_later(RESERVE_MS / 1000, self._on_reserves_due, sent_counts)
+
+    def _on_reserves_due(self, sent_counts: dict[Holding, int]) -> None:
+        self._is_timing_reserves = False
+        if self._dispatch is not None:
+            consumers = self._dispatch.consumers
+            for holding, sent_count in sent_counts.items():
+                if holding in consumers.starved and holding.sent_count == sent_count:
+                    holding.reserve = 0
+                    consumers.set_reserve(holding, 0)
+            self.wake()
+
+    async def _catch_up(self, dispatch: Dispatch) -> None:
+        """Deliver what consumers have asked for, before a later request counts, takes or removes it."""
+        for _ in range(CATCH_UP_ROUNDS_MAX):
+            dispatch.advance_credit()
+            if not dispatch.consumers.credit or not dispatch.stock.ready_count:
+                return
+            await dispatch.stock.await_reader()
+            await self._environment.turns.begin(10)
+            if not await self._deliver(dispatch):
+                return
 
     # Operations.
 
@@ -300,12 +345,16 @@ class ServedQueue:
         holding = subscriber.holders.get(operation.holder_id)
         if kind == Operation.KIND_CREDIT:
             if holding is not None and dispatch is not None:
-                holding.limit = operation.limit
+                holding.limit, holding.reserve = operation.limit, operation.reserve
+                holding.is_blocked = operation.is_blocked
+                holding.connection_id = holding.connection_id or operation.connection_id
                 dispatch.update_credit(holding)
                 dispatch.stock.require_scan()
         elif kind == Operation.KIND_DETACH:
             self._on_detached(subscriber)
         elif kind in _NEED_AN_ANSWER:
+            if dispatch is not None:
+                await self._catch_up(dispatch)
             if subscriber.is_attached:
                 await self._answer(subscriber, operation)
         else:
@@ -338,7 +387,9 @@ class ServedQueue:
                 await self._count(subscriber, operation)
             elif kind == Operation.KIND_GET:
                 await dispatch.stock.until(lambda: self._last_give_back is None)
-                await dispatch.get(subscriber.holding(operation.holder_id), sequence)
+                holding = subscriber.holding(operation.holder_id)
+                holding.connection_id = operation.connection_id
+                await dispatch.get(holding, sequence)
             else:
                 self._consume(dispatch, subscriber, operation)
         except LogClusterError as error:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from logcluster.broker.queues.group_queues import DirectWorker
@@ -18,6 +20,7 @@ from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB
 from logcluster.model.probes import probe
 
 LOAD_TIMEOUT_MS: Final = 30_000
+READER_WAIT_MS: Final = 500
 ROUND_COUNT_MAX: Final = 1_000
 FIRST_ROUND_COUNT: Final = 16
 ROUND_SIZE_BYTES: Final = 1 * MIB
@@ -59,9 +62,10 @@ class Stock:
         self._group = environment.queues.group(leadership.replica.topic)
         self._driver = self._group.open(leadership)
         self._group.direct_workers[self._driver] = user
-        # The first round waits for a write, during which the remaining records with a time to live of 0 may expire.
-        is_immediate = leadership.replica.config.queue_message_ttl_ms == 0
-        self._round_count = ROUND_COUNT_MAX if is_immediate else FIRST_ROUND_COUNT
+        self._round_count = FIRST_ROUND_COUNT
+        self.taking_count = 0
+        """The records that `take` has locked and not returned yet."""
+        self.is_awaited = False
         self.is_open = False
 
     @property
@@ -86,6 +90,7 @@ class Stock:
     def close(self) -> None:
         """End the session. Records that it still holds are returned."""
         self._group.direct_workers.pop(self._driver, None)
+        self.set_awaited(False)
         self._group.end_session(self._session_id)
         if self._driver.core is not None:
             self._driver.core.relayed.end_session()
@@ -98,6 +103,11 @@ class Stock:
         """Store that the queue has had a consumer."""
         self.core.relayed.note_consumer()
         self._driver.touch()
+
+    def set_awaited(self, is_awaited: bool) -> None:
+        """See `QueuePartitionDriver.set_awaited`."""
+        self.is_awaited = is_awaited
+        self._driver.set_awaited(is_awaited)
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until a condition on the queue holds."""
@@ -128,6 +138,29 @@ class Stock:
         return self._driver.share(1) > 0
 
     @property
+    def takeable_count(self) -> int:
+        """The most records that `take` may find now."""
+        return min(self._driver.share(1), self._round_count)
+
+    @property
+    def fitting_count(self) -> int:
+        """About how many records have the size of a round."""
+        return max(1, ROUND_SIZE_BYTES // self._driver.record_size_bytes)
+
+    async def await_reader(self) -> None:
+        """Wait briefly if a committed record is about to be ready."""
+        driver = self._driver
+        with suppress(TimeoutError):
+            async with asyncio.timeout(READER_WAIT_MS / 1000):
+                await self.until(
+                    lambda: (
+                        self.has_ready
+                        or not self.ready_count
+                        or not (driver.reader.is_reading or self.core.is_starting)
+                    )
+                )
+
+    @property
     def is_holding_back(self) -> bool:
         """Whether ready records cannot be taken yet."""
         return self._driver.is_holding_back
@@ -151,14 +184,14 @@ class Stock:
         """Take nothing until the priorities of all records that are committed now are known."""
         self._driver.reader.require_scan()
 
-    async def take(self, count_max: int) -> Taken:
-        """Lock up to this many records, and return when they may be sent.
+    async def take(self, count_max: int, credit: int) -> Taken:
+        """Lock up to this many records, and return when they may be sent. The reservation grows with `credit`.
 
         Raises:
             LogClusterError: the log cannot be read; nothing is locked.
         """
         driver = self._driver
-        count = min(count_max, self._round_count, max(1, ROUND_SIZE_BYTES // driver.record_size_bytes))
+        count = min(count_max, self._round_count, self.fitting_count)
         acquired = driver.acquire(self._session_id, count) if self.has_ready else None
         if acquired is None:
             return _NOTHING
@@ -169,17 +202,21 @@ class Stock:
         else:
             for part, delivery_count in by_delivery_count(acquired, offsets):
                 counts.update(dict.fromkeys(part, delivery_count))
-        window_count = core.held_count(self._session_id) + count_max
+        window_count = core.held_count(self._session_id) + credit
         core.relayed.reserve(offsets[-1], min(max(2 * window_count, RESERVED_AHEAD_MIN), RESERVED_AHEAD_MAX))
         core.relayed.pass_held(self._environment.clock.monotonic_ms())
+        self.taking_count = len(offsets)
         try:
             portions, left = await driver.bodies(self._session_id, acquired)
         except LogClusterError:
             await self.settle(counts, GIVE_BACK)
             raise
-        await self.settle({offset: counts[offset] for offset in left}, GIVE_BACK)
-        if not self.core.relayed.is_reserved(offsets[-1]):
-            await self.until(lambda: self.core.relayed.is_reserved(offsets[-1]))
+        else:
+            await self.settle({offset: counts[offset] for offset in left}, GIVE_BACK)
+            if not self.core.relayed.is_reserved(offsets[-1]):
+                await self.until(lambda: self.core.relayed.is_reserved(offsets[-1]))
+        finally:
+            self.taking_count = 0
         if sum([len(portion.offsets) for portion in portions]) < len(offsets):  # some were deleted or given back
             counts = {offset: counts[offset] for portion in portions for offset in portion.offsets}
         return await self._limit_size(Taken(counts, portions))

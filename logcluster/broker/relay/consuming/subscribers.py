@@ -90,12 +90,14 @@ class Holding:
     Attributes:
         held: the delivery count of each message, by offset.
         limit, sent_count: the consumer's credit is the difference.
+        reserve, is_blocked: see `QueueConsumers.set_reserve`. The reserve counts from `limit`.
     """
 
-    __slots__ = ("held", "id", "limit", "sent_count", "subscriber")
+    __slots__ = ("connection_id", "held", "id", "is_blocked", "limit", "reserve", "sent_count", "subscriber")
 
     def __init__(self, subscriber: Subscriber, holder_id: int) -> None:
         self.subscriber = subscriber
         self.id = holder_id
         self.held: dict[int, int] = {}
-        self.limit = self.sent_count = 0
+        self.limit = self.reserve = self.sent_count = self.connection_id = 0
+        self.is_blocked = False

@@ -9,6 +9,9 @@ from support.broker.coordinator_bench import in_virtual_time
 from support.broker.queue_broker import QueueBroker
 
 from logcluster.broker.queues.group_queues import IDLE_MS
+from logcluster.broker.queues.supervision import deletion
+from logcluster.broker.queues.supervision.supervisors import Supervisors
+from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.metrics.queue_depths import QueueDepths
 
 
@@ -125,3 +128,22 @@ async def test_a_fault_that_stalls_a_queue_is_counted() -> None:
         await bench.settle("w1", 0, kind="reject")
         await bench.pass_time(5_000)
         assert (await look(depths_of(bench)))["queue_partitions_stalled g jobs"] == 1
+
+
+@in_virtual_time
+async def test_finished_records_behind_a_held_one_are_measured_and_its_worker_is_named(monkeypatch) -> None:
+    monkeypatch.setattr(deletion, "PINNED_SIZE_BYTES_MIN", 1_000)
+    async with QueueBroker() as bench:
+        config = {"flush.mode": "async", "queue.group": "g", "queue.delete.finished": "true"}
+        bench.partition.set_config(TopicConfig.from_overrides(config))
+        Supervisors(bench.queues, on_deleted=lambda _: None).on_leadership(bench.partition.require_leader())
+        bench.produce(*[bytes(1_000)] * 3)
+        await bench.join()
+        assert len(await bench.values(wait_ms=100)) == 3
+        await bench.settle("w1", 1, 2)
+        await bench.pass_time(10_000)
+        assert 2_000 <= (await look(depths_of(bench)))["queue_pinned_bytes g jobs"] < 2_200
+        assert "worker 'w1'" in bench.queues.stalls()[0].message
+        await bench.settle("w1", 0)
+        await bench.pass_time(7_000)
+        assert (await look(depths_of(bench)))["queue_pinned_bytes g jobs"] == 0

@@ -138,6 +138,9 @@ class LinkOperation(_message.Message):
     CHECKS_BROKERS_FIELD_NUMBER: _builtins.int
     IF_EMPTY_FIELD_NUMBER: _builtins.int
     IF_UNUSED_FIELD_NUMBER: _builtins.int
+    RESERVE_FIELD_NUMBER: _builtins.int
+    IS_BLOCKED_FIELD_NUMBER: _builtins.int
+    CONNECTION_ID_FIELD_NUMBER: _builtins.int
     kind: Global___LinkOperation.Kind.ValueType
     handle: _builtins.int
     """Identifies an attachment. Each one has a higher handle than the caller's earlier ones."""
@@ -163,6 +166,12 @@ class LinkOperation(_message.Message):
     if_empty: _builtins.bool
     """DELETE."""
     if_unused: _builtins.bool
+    reserve: _builtins.int
+    """CREDIT: how many messages beyond `limit` the consumer's prefetch count allows."""
+    is_blocked: _builtins.bool
+    """CREDIT: the consumer's socket is full, so other consumers do not wait for its reserve."""
+    connection_id: _builtins.int
+    """CREDIT and GET: the client's connection to the caller, or 0 if it is unknown."""
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The deliveries to settle, as parallel lists."""
@@ -192,10 +201,13 @@ class LinkOperation(_message.Message):
         checks_brokers: _builtins.bool = ...,
         if_empty: _builtins.bool = ...,
         if_unused: _builtins.bool = ...,
+        reserve: _builtins.int = ...,
+        is_blocked: _builtins.bool = ...,
+        connection_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "connection_id", b"connection_id", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_blocked", b"is_blocked", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "reserve", b"reserve", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -214,12 +226,14 @@ class AttachedHolder(_message.Message):
     IS_ACTIVE_FIELD_NUMBER: _builtins.int
     OFFSETS_FIELD_NUMBER: _builtins.int
     DELIVERY_COUNTS_FIELD_NUMBER: _builtins.int
+    CONNECTION_ID_FIELD_NUMBER: _builtins.int
     holder_id: _builtins.int
     is_consumer: _builtins.bool
     is_exclusive: _builtins.bool
     priority: _builtins.int
     is_active: _builtins.bool
     """It is the queue's single active consumer."""
+    connection_id: _builtins.int
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -234,10 +248,11 @@ class AttachedHolder(_message.Message):
         is_active: _builtins.bool = ...,
         offsets: _abc.Iterable[_builtins.int] | None = ...,
         delivery_counts: _abc.Iterable[_builtins.int] | None = ...,
+        connection_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delivery_counts", b"delivery_counts", "holder_id", b"holder_id", "is_active", b"is_active", "is_consumer", b"is_consumer", "is_exclusive", b"is_exclusive", "offsets", b"offsets", "priority", b"priority"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connection_id", b"connection_id", "delivery_counts", b"delivery_counts", "holder_id", b"holder_id", "is_active", b"is_active", "is_consumer", b"is_consumer", "is_exclusive", b"is_exclusive", "offsets", b"offsets", "priority", b"priority"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
