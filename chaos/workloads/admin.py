@@ -150,6 +150,9 @@ class AdminWorker(Worker):
             await change(
                 self._voice, "alter_topic", {"topic": topic, "config": config}, client.admin.alter_topic(topic, config)
             )
+            # Makes every broker reconfigure the partitions of all workloads. No run is long enough to reach the limit.
+            with suppress(LogClusterError):
+                await client.admin.alter_settings({"log.retention.ms": self.rng.randint(10**9, 2 * 10**9)})
 
     async def _list_topics(self, client: Client) -> None:
         with suppress(LogClusterError), self._voice.attempt("list_topics", None) as operation:

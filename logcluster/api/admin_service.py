@@ -15,6 +15,7 @@ from logcluster.api.admin_changes import change_servicer
 from logcluster.broker.requests.admin import AdminRequests, ConfigValue
 from logcluster.broker.requests.admin.operation import ADMIN_SERVICE
 from logcluster.broker.requests.metadata import ReplicaRequests
+from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
@@ -99,6 +100,8 @@ def _entries(values: Iterable[ConfigValue]) -> list[pb.ConfigEntry]:
             is_default=entry.is_default,
             default_value=entry.default,
             description=entry.description,
+            has_cluster_default=entry.has_cluster_default,
         )
         for entry in values
+        if not (entry.is_default and entry.key in INERT_KEYS)
     ]

@@ -22,8 +22,9 @@ from logcluster.config import NodeConfig
 from logcluster.config.checks import Conflict, find_conflicts
 from logcluster.config.sections import Scope
 from logcluster.config.values import expected, section_types, shown
-from logcluster.core.metadata.config_keys import unit_hint
+from logcluster.core.metadata.config_keys import parse_value, unit_hint
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.topic_defaults import CLUSTER_NAMES, TOPIC_KEYS
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 BROKER_SOURCE: Final = "broker"
@@ -75,6 +76,19 @@ class Setting:
         )
 
 
+class TopicDefault(Setting):
+    """The cluster-wide default of a topic setting. It is not part of a node's configuration."""
+
+    __slots__ = ()
+
+    def parse(self, text: str) -> object:
+        key, text = CONFIG_KEYS[TOPIC_KEYS[self.name]], text.strip()
+        if len(text) > _TEXT_CHARACTERS_MAX:
+            raise InvalidConfig(f"{self.name} = {shown(text)}: the value is too long", key=self.name)
+        parse_value({self.name: key}, "cluster", self.name, text)
+        return key.canonical(text)
+
+
 def _readings(text: str) -> list[object]:
     """The values that text can stand for; the type of the setting chooses among them."""
     readings: list[object] = []
@@ -107,13 +121,20 @@ def all_settings() -> Mapping[str, Setting]:
     return found
 
 
+@cache
+def named_settings() -> Mapping[str, Setting]:
+    """Return everything that `logcluster config` can name: the node settings, and then the topic defaults."""
+    defaults = (TopicDefault(name, str, CONFIG_KEYS[key].default, Scope.CLUSTER) for name, key in TOPIC_KEYS.items())
+    return {**all_settings(), **{default.name: default for default in defaults}}
+
+
 def find_setting(name: str) -> Setting:
     """Return the definition of a setting.
 
     Raises:
         InvalidConfig: there is no such setting; the hint names the closest one.
     """
-    settings = all_settings()
+    settings = named_settings()
     if name in settings:
         return settings[name]
     hint = "`logcluster config show` lists the settings"
@@ -121,6 +142,9 @@ def find_setting(name: str) -> Setting:
     same_key = [known for known in settings if known.partition(".")[2] == key.replace(".", "_")]
     if name in CONFIG_KEYS:
         hint = f"it is a setting of topics: use `logcluster topic alter TOPIC -c {name}=VALUE`"
+        hint += f", or set {CLUSTER_NAMES[name]} for all topics" if name in CLUSTER_NAMES else ""
+    elif (in_ms := re.sub(r"\.(hours|minutes)$", ".ms", key)) in TOPIC_KEYS:
+        hint = f"use {in_ms}"
     elif close := same_key or get_close_matches(key, list(settings), n=1):
         hint = f"did you mean {close[0]}? {hint}"
     raise InvalidConfig(f"unknown node setting {shown(name)}", hint=hint, key=name[:100])
@@ -196,6 +220,8 @@ def _parse_all(
     ignored: dict[str, str] = {}
     for source, texts, broker_id in ((CLUSTER_SOURCE, cluster, None), (BROKER_SOURCE, own, node_id)):
         for name, text in texts.items():
+            if name in TOPIC_KEYS:  # topics inherit it through the metadata
+                continue
             try:
                 values[name] = dynamic_setting(name, broker_id=broker_id).parse(text)
                 sources[name] = source

@@ -116,7 +116,8 @@ async def _dead_letters(client: Client) -> _Letters:
     found = _Letters(await client.dead_letters.groups(allow_partial=True), [])
     for topic in sorted({one.topic for one in found.listings if one.undecided_count}):
         with suppress(TopicAuthorizationFailed, UnknownTopicOrPartition):
-            if (await client.admin.describe_config(topic))["retention.ms"].is_default:
+            config = await client.admin.describe_config(topic)
+            if any(config[key].is_default and config[key].value != "-1" for key in ("retention.ms", "retention.bytes")):
                 found.expiring_topics.append(topic)
     return found
 
@@ -127,7 +128,7 @@ def _judge_letters(found: _Letters, now_ms: int) -> list[Check]:
             "dead-letters",
             topic,
             "the default retention of this topic deletes undecided dead letters",
-            f"run `logcluster topic alter {topic} -c retention.ms=-1`",
+            f"run `logcluster topic alter {topic} -c retention.ms=-1 -c retention.bytes=-1`",
         )
         for topic in found.expiring_topics
     ]

@@ -21,6 +21,7 @@ from logcluster.config.values import section_types
 from logcluster.core.metadata.config_keys import INT64_MAX, ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS, GROUP_CONFIG_LEVEL
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from scripts.reference import table
 
 HEADER = ("Setting", "Type", "Default", "Allowed values", "Description")
@@ -40,6 +41,9 @@ def sections() -> dict[str, str]:
     node = {name: _node_table(name, section) for name, section in section_types(NodeConfig).items()}
     return {
         **node,
+        "topic defaults": table(
+            ("Cluster setting", "Topic setting"), ((f"`{name}`", f"`{key}`") for name, key in TOPIC_KEYS.items())
+        ),
         "topic settings": table(HEADER, _stored_rows(CONFIG_KEYS, base_level=1)),
         "group settings": table(HEADER, _stored_rows(GROUP_CONFIG_KEYS, base_level=GROUP_CONFIG_LEVEL)),
     }

@@ -1696,14 +1696,16 @@ func (x *ListConfiguredGroupsResponse) GetGroups() []string {
 }
 
 type ConfigEntry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	IsDefault     bool                   `protobuf:"varint,3,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
-	DefaultValue  string                 `protobuf:"bytes,4,opt,name=default_value,json=defaultValue,proto3" json:"default_value,omitempty"`
-	Description   string                 `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Key          string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value        string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	IsDefault    bool                   `protobuf:"varint,3,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
+	DefaultValue string                 `protobuf:"bytes,4,opt,name=default_value,json=defaultValue,proto3" json:"default_value,omitempty"`
+	Description  string                 `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
+	// `default_value` is a cluster-wide default, such as `log.retention.ms`, instead of the built-in one.
+	HasClusterDefault bool `protobuf:"varint,6,opt,name=has_cluster_default,json=hasClusterDefault,proto3" json:"has_cluster_default,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ConfigEntry) Reset() {
@@ -1769,6 +1771,13 @@ func (x *ConfigEntry) GetDescription() string {
 		return x.Description
 	}
 	return ""
+}
+
+func (x *ConfigEntry) GetHasClusterDefault() bool {
+	if x != nil {
+		return x.HasClusterDefault
+	}
+	return false
 }
 
 type ElectLeadersRequest struct {
@@ -3781,14 +3790,15 @@ const file_logcluster_v1_admin_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x1a.logcluster.v1.ConfigEntryR\aentries\"\x1d\n" +
 	"\x1bListConfiguredGroupsRequest\"6\n" +
 	"\x1cListConfiguredGroupsResponse\x12\x16\n" +
-	"\x06groups\x18\x01 \x03(\tR\x06groups\"\x9b\x01\n" +
+	"\x06groups\x18\x01 \x03(\tR\x06groups\"\xcb\x01\n" +
 	"\vConfigEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
 	"\n" +
 	"is_default\x18\x03 \x01(\bR\tisDefault\x12#\n" +
 	"\rdefault_value\x18\x04 \x01(\tR\fdefaultValue\x12 \n" +
-	"\vdescription\x18\x05 \x01(\tR\vdescription\"n\n" +
+	"\vdescription\x18\x05 \x01(\tR\vdescription\x12.\n" +
+	"\x13has_cluster_default\x18\x06 \x01(\bR\x11hasClusterDefault\"n\n" +
 	"\x13ElectLeadersRequest\x12=\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1d.logcluster.v1.ElectPartitionR\n" +

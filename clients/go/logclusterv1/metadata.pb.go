@@ -589,7 +589,11 @@ type Topic struct {
 	// The topic belongs to a standby: it has the setting `standby.source`.
 	ReadOnly bool `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// The topic uses tiered storage, or has used it.
-	Tiered        bool `protobuf:"varint,7,opt,name=tiered,proto3" json:"tiered,omitempty"`
+	Tiered bool `protobuf:"varint,7,opt,name=tiered,proto3" json:"tiered,omitempty"`
+	// The codec that producers should use by default: the topic's `compression.type`. Empty if that is `producer`.
+	Compression string `protobuf:"bytes,8,opt,name=compression,proto3" json:"compression,omitempty"`
+	// How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`.
+	Partitioner   string `protobuf:"bytes,9,opt,name=partitioner,proto3" json:"partitioner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -671,6 +675,20 @@ func (x *Topic) GetTiered() bool {
 		return x.Tiered
 	}
 	return false
+}
+
+func (x *Topic) GetCompression() string {
+	if x != nil {
+		return x.Compression
+	}
+	return ""
+}
+
+func (x *Topic) GetPartitioner() string {
+	if x != nil {
+		return x.Partitioner
+	}
+	return ""
 }
 
 type Partition struct {
@@ -1417,7 +1435,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\tgrpc_port\x18\x02 \x01(\x05R\bgrpcPort\x12\x1b\n" +
 	"\tlane_port\x18\x03 \x01(\x05R\blanePort\x12\x1d\n" +
 	"\n" +
-	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\xf3\x01\n" +
+	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\xb7\x02\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1a\n" +
@@ -1427,7 +1445,9 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"partitions\x120\n" +
 	"\x05error\x18\x05 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\x12\x1b\n" +
 	"\tread_only\x18\x06 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06tiered\x18\a \x01(\bR\x06tiered\"\x82\x03\n" +
+	"\x06tiered\x18\a \x01(\bR\x06tiered\x12 \n" +
+	"\vcompression\x18\b \x01(\tR\vcompression\x12 \n" +
+	"\vpartitioner\x18\t \x01(\tR\vpartitioner\"\x82\x03\n" +
 	"\tPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12 \n" +
 	"\tleader_id\x18\x02 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12!\n" +

@@ -13,6 +13,7 @@ from logcluster.apps.apply.spec import OPERATIONAL_KEYS, RESTORE_KEY, Kind, Spec
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.topic_defaults import CLUSTER_NAMES
 from logcluster.model.internal_topics import SCHEMAS_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.routing.entries import NamedQueue
@@ -165,7 +166,7 @@ def _settings(
     fields = {
         key: Difference(present.get(key), text)
         for key, text in wanted.items()
-        if (key in present if text is None else not _is_same(keys[key], present.get(key, keys[key].default), text))
+        if (key in present if text is None else not _is_same(keys[key], present.get(key), text))
     }
     for key in sorted(present.keys() - wanted.keys() - OPERATIONAL_KEYS):
         if prune:
@@ -175,7 +176,11 @@ def _settings(
     return fields
 
 
-def _is_same(key: ConfigKey, one: str, other: str) -> bool:
+def _is_same(key: ConfigKey, one: str | None, other: str) -> bool:
+    if one is None:
+        if key.name in CLUSTER_NAMES:  # a declared value must hold whatever the cluster's default is
+            return False
+        one = key.default
     if key.name == "queue.retry.errors":  # a mapping, whose keys Helm sorts
         return sorted(key.canonical(one).split(",")) == sorted(key.canonical(other).split(","))
     return key.parse(one) == key.parse(other)

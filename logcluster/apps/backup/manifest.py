@@ -86,6 +86,8 @@ class StoredTopic(NamedTuple):
     replication_factor: int
     config: Mapping[str, str]
     partitions: tuple[StoredPartition, ...]
+    inherited_keys: tuple[str, ...] = ()
+    """The keys of `config` whose values are cluster-wide defaults."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -264,4 +266,5 @@ def _topic(value: Any) -> StoredTopic:
         _typed(int, value["replication_factor"]),
         {key: _typed(str, text) for key, text in value["config"].items()},
         tuple(map(_partition, value["partitions"])),
+        tuple(_typed(str, key) for key in value.get("inherited_keys", ())),
     )

@@ -237,6 +237,7 @@ class _Restore:
         await targets.update_resumed()
         counts: dict[str, int] = {}
         if not targets.is_filled:
+            await state.settings.set_topic_defaults()
             await targets.create()
             # A message for a closed queue is refused or waits, but one for a missing queue would be dropped.
             counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)

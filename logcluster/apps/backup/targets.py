@@ -18,12 +18,21 @@ from logcluster.apps.backup.appending import Writer, restored_range
 from logcluster.apps.backup.dependents import RECORDS, find_dependents
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.manifest import StoredTopic
+from logcluster.apps.backup.state.settings import read_topic_defaults
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
+from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
-from logcluster.model.errors import BackupRefused, InvalidConfig, TopicAlreadyExists, UnknownTopicOrPartition
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy
+from logcluster.model.errors import (
+    BackupRefused,
+    ClusterAuthorizationFailed,
+    InvalidConfig,
+    TopicAlreadyExists,
+    UnknownTopicOrPartition,
+)
 from logcluster.model.routing.entries import Definitions
 from logcluster.runtime.window import for_each
 
@@ -94,6 +103,7 @@ class Targets:
         self._timeout_ms = timeout_ms
         self._broker_count = 0
         self._definitions = Definitions()
+        self._defaults = NO_DEFAULTS
 
     def leader(self, target: Target, partition: int) -> PartitionLeader:
         return PartitionLeader(self._context, target.name, target.topic_id, partition, timeout_ms=self._timeout_ms)
@@ -135,6 +145,7 @@ class Targets:
         resumed = {target.name for target in self.topics if self.is_resumed(target)}
         names = set(existing) if is_whole_cluster else set(existing) & {target.name for target in self.topics}
         await self._require_empty(sorted(names - resumed), is_whole_cluster=is_whole_cluster, hint=hint)
+        await self._read_defaults()
         await for_each(self.topics, self._validate, count_max=CALLS_MAX)
         self._note_replication()
         if any(target.is_named_queue for target in self.topics):
@@ -181,6 +192,10 @@ class Targets:
         except TopicAlreadyExists:
             pass
         except InvalidConfig as error:
+            if "feature_level" in error.facts and (inert := INERT_KEYS.keys() & target.source.config.keys()):
+                config = {key: text for key, text in target.source.config.items() if key not in inert}
+                target.source = target.source._replace(config=config)
+                return await self._validate(target)
             if "missing_setting" not in error.facts:
                 raise
             raise BackupRefused(
@@ -198,15 +213,35 @@ class Targets:
                 f"brokers: {names}"
             )
 
+    async def _read_defaults(self) -> None:
+        with suppress(ClusterAuthorizationFailed):  # `_protect` needs no permission on the cluster
+            self._defaults = await read_topic_defaults(self._context)
+
+    def _config_under(self, defaults: Mapping[str, str], target: Target) -> dict[str, str]:
+        source, given = target.source, self._overrides(target)
+        _, config = fit_replication(source.replication_factor, source.config, self._broker_count)
+        config.pop(TTL_START_KEY, None)  # of an earlier restore, and unknown below feature level 4
+        return overrides_of_copy(target.name, config | given, set(source.inherited_keys) - given.keys(), defaults)
+
+    async def _protect(self, target: Target) -> None:
+        """Correct a closed topic if it inherits other defaults than expected. The controller guards later changes."""
+        entries = await AdminCalls(self._context).retry(
+            lambda _left_ms: self._admin.describe_config(target.name),
+            timeout_ms=self._timeout_ms,
+            is_worth_it=lambda error: isinstance(error, UnknownTopicOrPartition),
+        )
+        defaults = {key: entry.default_value for key, entry in entries.items() if entry.has_cluster_default}
+        wanted = self._config_under(defaults, target)
+        if missing := {key: text for key, text in wanted.items() if key in entries and entries[key].is_default}:
+            await self._admin.alter_topic(target.name, missing)
+
     async def _create(self, target: Target, *, validate_only: bool = False) -> TopicFacts:
         source = target.source
-        replication_factor, config = fit_replication(source.replication_factor, source.config, self._broker_count)
-        config.pop(TTL_START_KEY, None)  # of an earlier restore, and unknown below feature level 4
         return await self._admin.create_topic(
             target.name,
             partitions=len(source.partitions),
-            replication_factor=replication_factor,
-            config={**config, **self._overrides(target), SETTING: self.restore_id},
+            replication_factor=min(source.replication_factor, self._broker_count),
+            config={**self._config_under(self._defaults, target), SETTING: self.restore_id},
             validate_only=validate_only,
             timeout_ms=self._timeout_ms,
         )
@@ -219,8 +254,10 @@ class Targets:
                 target.topic_id = target.existing.topic_id
             else:
                 target.topic_id = (await self._create(target)).topic_id
+            await self._protect(target)
 
         await self._delete_if_empty([one for one in self.topics if one.existing and not self.is_resumed(one)])
+        await self._read_defaults()
         await for_each(self.topics, create, count_max=CALLS_MAX)
         self._context.metadata.add_topics(*(target.name for target in self.topics))
 

@@ -75,6 +75,7 @@ class TopicCopies:
                 topic.replication_factor,
                 dict(topic.config),
                 tuple(self._stored[topic.topic_id, index] for index in range(len(topic.partitions))),
+                topic.inherited_keys,
             )
             for topic in self._topics.values()
             if topic.name not in self.deleted

@@ -16,6 +16,7 @@ from logcluster.apps.backup.state.settings import SettingsRestore
 from logcluster.apps.backup.state.translation import RestoredPartition, Translation
 from logcluster.apps.standby.head import Blob
 from logcluster.apps.standby.journal import Journal, read_removals
+from logcluster.apps.standby.topics import protect_own_topics
 from logcluster.client.client import Client
 from logcluster.client.context import Context
 from logcluster.core.coordinators.groups.records import OffsetRecord
@@ -31,6 +32,7 @@ from logcluster.core.metadata.records import (
     RightsRecord,
     UserRecord,
 )
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from logcluster.model.errors import LogClusterError, StandbyRefused
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
@@ -180,7 +182,14 @@ class MetadataMirror:
         wanted: Mapping[MetadataRecord, MetadataRecord],
     ) -> None:
         assert self._copied is not None
+        defaults = {
+            TOPIC_KEYS[one.key]: one.value
+            for one in changes
+            if isinstance(one, NodeSettingRecord) and one.key in TOPIC_KEYS
+        }
         try:
+            if defaults:
+                await protect_own_topics(self._client, defaults)
             await restore.run()
         except LogClusterError as error:
             self._failures.append(f"the {what} are not up to date: {error.message}")

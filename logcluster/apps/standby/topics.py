@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from logcluster.apps.backup.cut import CutTopic
 from logcluster.apps.backup.selection import matches
+from logcluster.apps.backup.state.settings import read_topic_defaults
 from logcluster.apps.backup.targets import CALLS_MAX, fit_replication
 from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.journal import Journal
@@ -17,7 +18,9 @@ from logcluster.apps.standby.plans import Existing, Recopy, plan_topics
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
+from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TTL_START_KEY
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy, protecting_overrides
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.runtime.window import for_each
@@ -71,6 +74,15 @@ async def alter_topic(
     await AdminCalls(client._open()).ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
 
 
+async def protect_own_topics(client: Client, changes: Mapping[str, str | None]) -> None:
+    """Keep changes of the source's topic defaults from deleting records of the topics that are not copies."""
+    before = await read_topic_defaults(client._open())
+    after = {key: text for key, text in {**before, **changes}.items() if text is not None}
+    for name, one in (await survey(client)).items() if after != before else ():
+        if not one.standby_source and (kept := protecting_overrides(name, one.config, before=before, after=after)):
+            await client.admin.alter_topic(name, kept)
+
+
 def _kept_settings(topic: CutTopic, own: Existing) -> dict[str, str]:
     """Return the settings of this cluster's topic that the source may have weakened only because of its own limits."""
     kept: dict[str, str] = {}
@@ -99,6 +111,8 @@ class TopicMirror:
         self._existing: dict[str, Existing] = {}
         self._mirrored: dict[str, object] | None = None
         self._broker_count = 0
+        self._defaults = NO_DEFAULTS
+        """The standby's own topic defaults."""
         self._doomed: dict[str, str] = {}
         """The copies of deleted topics that the sealed cut still needs, with their IDs."""
 
@@ -108,7 +122,14 @@ class TopicMirror:
         Raises:
             LogClusterError: as `plan_topics`, or the standby refused a change.
         """
-        shapes: dict[str, object] = {one.name: (one.topic_id, len(one.partitions), one.config) for one in topics}
+        shapes: dict[str, object] = {
+            one.name: (one.topic_id, len(one.partitions), one.config, one.inherited_keys) for one in topics
+        }
+        if shapes != self._mirrored or self._defaults or any(one.inherited_keys for one in topics):
+            defaults = await read_topic_defaults(self._client._open())
+            if defaults != self._defaults:
+                # The controller may have added overrides to the copies, and others are no longer needed.
+                self._defaults, self._existing, self._mirrored = defaults, {}, None
         if shapes == self._mirrored:
             return
         client, journal = self._client, self._journal
@@ -187,14 +208,16 @@ class TopicMirror:
     ) -> None:
         """Make a change. A standby without an object store keeps all records on its disks."""
         factor, config = fit_replication(topic.replication_factor, topic.config, self._broker_count)
+        config = overrides_of_copy(topic.name, config, topic.inherited_keys, self._defaults)
         config[STANDBY_SOURCE_KEY] = self._journal.head.source_id
         self.warnings.pop(topic.name, None)
         try:
             try:
                 await change(topic, factor, config)
             except InvalidConfig as error:
-                if error.facts.get("key") == TTL_START_KEY and TTL_START_KEY in config:  # below feature level 4
-                    del config[TTL_START_KEY]
+                key = error.facts.get("key")
+                if key in (TTL_START_KEY, *INERT_KEYS) and key in topic.config:  # below feature level 4
+                    config = {name: text for name, text in topic.config.items() if name != key}
                     return await self._with_fallback(replace(topic, config=config), change)
                 if "missing_setting" not in error.facts:
                     raise

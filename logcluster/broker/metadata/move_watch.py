@@ -14,7 +14,6 @@ from logcluster.broker.replication import sizes
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.leader import LeaderState
 from logcluster.core.replication.move_progress import BytesFrom, MoveMeter, MoveProgress, Traffic, obstacle
 from logcluster.model.ids import TopicIdPartition
@@ -89,7 +88,7 @@ class MoveWatch:
         if partition is None or partition.move is None:
             return None
         topic = self._image.topics[key.topic_id]
-        min_in_sync = TopicConfig.of_topic(topic.name, topic.config).min_insync_replicas
+        min_in_sync = topic.settings.min_insync_replicas
         reason = obstacle(partition, self._image.brokers, min_in_sync=min_in_sync)
         led = self._led(key)
         if led is None:

@@ -15,7 +15,6 @@ from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicRes
 from logcluster.core.metadata.feature_levels import CATALOG_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import check_automatic_topic
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.mqtt.cursors import LogTopic
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
 from logcluster.core.mqtt.reasons import MqttError, Reason
@@ -173,7 +172,7 @@ class LogTopics:
         topic = self._environment.metadata.image.topic_by_name(name)
         if topic is None or not topic.partitions:
             return None
-        size_bytes_max = TopicConfig.of_topic(name, topic.config).max_message_bytes
+        size_bytes_max = topic.settings.max_message_bytes
         return LogPartition(name, topic.topic_id, number % len(topic.partitions), size_bytes_max)
 
     @property
@@ -224,7 +223,9 @@ class LogTopics:
         return True
 
     async def _create(self, names: list[str]) -> None:
-        partitions, config = self._environment.settings().partitions, {"max.message.bytes": str(MESSAGE_BYTES_MAX)}
+        partitions = self._environment.settings().partitions
+        # Retention waits for the sessions, but compaction would not, so the policy is not inherited.
+        config = {"cleanup.policy": "delete", "max.message.bytes": str(MESSAGE_BYTES_MAX)}
         topics = tuple(NewTopic(name=name, partitions=partitions, config=config) for name in names)
         for result in cast(tuple[TopicResult, ...], await self._admin.change(THIS_NODE, CreateTopics(topics=topics))):
             if result.error is not None and not isinstance(result.error, TopicAlreadyExists):

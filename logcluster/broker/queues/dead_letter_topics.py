@@ -15,7 +15,6 @@ from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicRes
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.named_queues import is_cloud_queue
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import InvalidConfig, LeaderNotAvailable, QueueNotFound, TopicAlreadyExists
 from logcluster.model.ids import TopicId
@@ -86,7 +85,7 @@ class DeadLetterTopics:
         if topic not in image.topic_ids:
             self.access.check_author(author, Operation.CREATE_TOPIC, topic, _SETTING)
         found = image.topic_by_name(topic) or await self._make(topic)
-        if TopicConfig.from_overrides(found.config).is_compacted:
+        if found.settings.is_compacted:
             raise InvalidConfig(
                 f"dead-letter topic {topic!r} is compacted, so dead letters with the same key would replace each other",
                 hint=(
@@ -135,5 +134,5 @@ def _is_cloud_group(image: MetadataImage, group: str) -> bool:
 
 
 def _target(topic: TopicImage, origin_partition: int) -> DeadLetterTarget:
-    size_bytes_max = TopicConfig.from_overrides(topic.config).max_message_bytes
+    size_bytes_max = topic.settings.max_message_bytes
     return DeadLetterTarget(topic.name, topic.topic_id, origin_partition % len(topic.partitions), size_bytes_max)

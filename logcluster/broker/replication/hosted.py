@@ -169,7 +169,7 @@ class HostedPartitions:
             log.warning("damaged_log_refetched", partition=name, leader_id=registration.leader_id)
             self._log_manager.replace_quarantined(key)
             self._damaged.forget(key)
-        config = TopicConfig.of_topic(topic.name, topic.config)
+        config = topic.settings
         stored = self._log_manager.get_or_create(
             TopicPartition(topic.name, registration.partition),
             registration.topic_id,
@@ -230,7 +230,7 @@ class HostedPartitions:
         topic = self.image.topics.get(topic_id)
         if topic is None:
             return
-        config = TopicConfig.of_topic(topic.name, topic.config)
+        config = topic.settings
         log_config = self._log_config(topic.name, config)
         for index in topic.partitions:
             partition = self.by_id.get(TopicIdPartition(topic_id, index))
@@ -244,7 +244,7 @@ class HostedPartitions:
 
     def catch_up_config(self, partition: Partition, topic: TopicImage) -> None:
         """Give one partition its topic's settings now, without waiting for `set_config` to reach it."""
-        config = TopicConfig.of_topic(topic.name, topic.config)
+        config = topic.settings
         partition.log.config = self._log_config(topic.name, config)
         partition.set_config(config)
 

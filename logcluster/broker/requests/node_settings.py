@@ -15,7 +15,7 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.config import NodeConfig
-from logcluster.config.dynamic import Setting, all_settings, find_setting, public_text
+from logcluster.config.dynamic import CLUSTER_SOURCE, Setting, TopicDefault, find_setting, named_settings, public_text
 from logcluster.config.live import LiveSettings
 from logcluster.config.sections import Scope
 from logcluster.core.metadata.image import MetadataImage
@@ -73,7 +73,7 @@ class NodeSettingRequests:
         if request.local:
             return pb.DescribeSettingsResponse(nodes=[await self._own(names, request.metadata_offset_min)])
         stored = {name for values in self._image().node_settings.values() for name in values}
-        known = all_settings()
+        known = named_settings()
         # A stored setting of another version can be named, so that it can be found and removed.
         chosen = [find_setting(name) for name in names if name in known or name not in stored]
         addresses = await self._addresses(request.node_id if request.HasField("node_id") else None)
@@ -128,18 +128,22 @@ class NodeSettingRequests:
         return next((node for node in response.nodes if node.node_id == node_id), absent)
 
     async def _own(self, names: Sequence[str], offset_min: int) -> pb.NodeSettings:
-        settings, known = self._settings, all_settings()
+        settings, known = self._settings, named_settings()
         deadline_ms = self._clock.monotonic_ms() + CATCH_UP_TIMEOUT_MS
         while settings.metadata_offset < offset_min:
             if self._clock.monotonic_ms() >= deadline_ms:
                 return pb.NodeSettings(node_id=self._node_id, error="it has not received the latest metadata yet")
             await self._clock.sleep_ms(POLL_INTERVAL_MS)
-        values = [
-            pb.SettingValue(name=name, value=public_text(known[name].value_in(settings.current)), source=source)
-            for name in names or known
-            if name in known and (source := settings.source_of(name))
-        ]
+        values = [self._value(known[name]) for name in names or known if name in known]
         return pb.NodeSettings(node_id=self._node_id, values=values, ignored=_named(settings.ignored, names))
+
+    def _value(self, setting: Setting) -> pb.SettingValue:
+        name, cluster = setting.name, self._image().settings_of(None)
+        if isinstance(setting, TopicDefault):
+            value, source = cluster.get(name, setting.default), CLUSTER_SOURCE if name in cluster else "default"
+        else:
+            value, source = setting.value_in(self._settings.current), self._settings.source_of(name)
+        return pb.SettingValue(name=name, value=public_text(value), source=source)
 
 
 def _named(values: Mapping[str, str], names: Sequence[str]) -> dict[str, str]:

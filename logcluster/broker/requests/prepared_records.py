@@ -44,7 +44,7 @@ class PreparedRecordChecks:
             topic = image.topic_by_name(item.topic)
             if topic is None:
                 continue  # this broker may not know a new topic yet
-            config = TopicConfig.from_overrides(topic.config)
+            config = topic.settings
             if config.message_timestamp_type != "LogAppendTime":
                 times = times_in_header(read_header(item.batch))
                 check_times(

@@ -26,10 +26,10 @@ CELL_CHARACTERS_MAX: Final = 40
 def complete_names(incomplete: str) -> list[str]:
     """Complete the name of a node setting."""
     try:
-        from logcluster.config.dynamic import all_settings
+        from logcluster.config.dynamic import named_settings
     except ImportError:  # the server extra is not installed
         return []
-    return [name for name in all_settings() if name.startswith(incomplete)]
+    return [name for name in named_settings() if name.startswith(incomplete)]
 
 
 BrokerOption = Annotated[
@@ -135,6 +135,7 @@ def setting_json(facts: SettingFacts, found: ClusterSettings) -> dict[str, objec
     configs,
     "set",
     example="logcluster config set broker.retention_check_interval_ms=60000\n"
+    "logcluster config set log.retention.ms=2592000000\n"
     "logcluster config set log.level debug --broker 1",
 )
 async def set_(
@@ -155,6 +156,8 @@ async def set_(
     Either all values are stored or none. They survive restarts, and take precedence over node.toml, the environment and
     --set. The command returns when they are in effect. It names each node that does not respond within four seconds,
     or that cannot use a value, and still exits with code 0.
+
+    Topic defaults, such as log.retention.ms, also apply to the existing topics that do not set their own value.
     """
     values = _pairs(words)
     async with client_within(settings) as client:

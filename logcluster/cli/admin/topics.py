@@ -122,6 +122,8 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         if remotes:
             row |= remotes[index]
     entries = config_rows(config)
+    for row, entry in zip(entries, config.values(), strict=True):
+        row["source"] = "topic" if not entry.is_default else "cluster" if entry.has_cluster_default else "default"
     if settings.is_json:
         print_json({**topic_row(facts), "partitions": rows, "config": entries})
         return
@@ -138,7 +140,7 @@ async def describe(settings: Settings, name: NameArgument) -> None:
         topic_tiering.print_remote(rows)
         topic_tiering.note_problems(rows)
         echo()
-    print_table(["key", "value", "is_default"], entries)
+    print_table(["key", "value", "is_default", "source"], entries)
 
 
 @command(

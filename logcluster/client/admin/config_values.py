@@ -41,6 +41,7 @@ def config_values(entries: Iterable[admin_pb2.ConfigEntry]) -> dict[str, ConfigV
             is_default=entry.is_default,
             default_value=entry.default_value,
             description=entry.description,
+            has_cluster_default=entry.has_cluster_default,
         )
         for entry in entries
     }

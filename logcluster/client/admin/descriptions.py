@@ -24,6 +24,8 @@ class ConfigValue:
     """The default value."""
     description: str
     """What the setting does."""
+    has_cluster_default: bool = False
+    """Whether `default_value` is a cluster-wide default, such as `log.retention.ms`, instead of the built-in one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -246,9 +246,9 @@ class Controller:
                 return self._rights.handle(request, now_ms=now_ms, index=index)
 
     def _alter_stored(self, request: AlterGroupConfig | AlterSettings, *, index: int) -> Result:
-        """Change settings that the controller only stores."""
+        """Change the settings of nodes or of a group."""
         if isinstance(request, AlterSettings):
-            return alter_settings(request, self.state.image, index=index)
+            return alter_settings(request, self.state.image, self._topics.partition_changes, index=index)
         return alter_group_config(request, self.state.image)
 
     def preparing(self, request: CreateTopics) -> Steps[PreparedTopics]:

@@ -7,7 +7,7 @@ which the decision was based has changed by then, the preparation is repeated.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from logcluster.core.controller.requests import CreateTopics, Result
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
@@ -45,6 +45,7 @@ class PreparedTopics:
             and state.partition_count + self.created.partition_count <= PARTITIONS_PER_CLUSTER_MAX
             and self.share.admits(self.created.image, image)
             and image.feature_level == self.basis.feature_level
+            and image.topic_defaults == self.basis.topic_defaults
             and not self.created.image.topic_ids.keys() & image.topic_ids.keys()
             and handovers_of(image) == handovers_of(self.basis)
             and has_standby_source(image, self.if_standby_source)
@@ -56,7 +57,7 @@ def prepare(request: CreateTopics, topics: Topics, state: ControllerState) -> St
     """Decide a request, and make the topics that it creates; the state stays as it is."""
     basis = state.image
     result = yield from topics.creating(request)
-    draft = MetadataDraft(EMPTY)
+    draft = MetadataDraft(replace(EMPTY, node_settings=basis.node_settings))
     for number, record in enumerate(result.records, 1):
         draft.apply(record)
         if number % PARTITIONS_PER_STEP == 0:

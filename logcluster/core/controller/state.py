@@ -111,7 +111,7 @@ class ControllerState:
     def config_of(self, topic_id: TopicId) -> TopicConfig:
         """Parsed settings of a topic that exists."""
         topic = self.image.topics[topic_id]
-        return TopicConfig.of_topic(topic.name, topic.config)
+        return topic.settings
 
     def topic_name(self, topic_id: TopicId) -> str:
         """Name of a topic that exists."""

@@ -7,7 +7,7 @@ the successful ones form one atomic batch.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Set
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -31,6 +31,7 @@ from logcluster.core.controller.user_shares import remaining_topic_config_bytes,
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import TopicImage
+from logcluster.core.metadata.inert_configs import check_flush_settings
 from logcluster.core.metadata.named_queues import check_changed_keys, check_leader_epoch, refuse_named_queue
 from logcluster.core.metadata.records import (
     ConfigRecord,
@@ -43,14 +44,15 @@ from logcluster.core.metadata.registrations import BrokerRegistration, replica_h
 from logcluster.core.metadata.standby_topics import check_any_standby_source, check_not_demoted, check_standby_source
 from logcluster.core.metadata.tiering_settings import check_compactable, check_tiering_settings
 from logcluster.core.metadata.topic_config import (
-    CONFIG_KEYS,
     REMOTE_STORAGE_KEY,
+    STORED_KEYS,
     TopicConfig,
     check_internal_settings,
     check_queue_settings,
     settings_of_internal_topics,
     validate_overrides,
 )
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, protecting_overrides, settings_under
 from logcluster.model.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -182,13 +184,17 @@ class Topics:
         feature_level = self._state.image.feature_level
         validate_overrides(topic.config, feature_level=feature_level)
         check_queue_settings(topic.config)
-        config = TopicConfig.from_overrides(topic.config)
+        check_flush_settings(topic.config)
+        overrides, defaults = dict(topic.config), self._state.image.topic_defaults
+        if defaults and self._state.image.is_dead_letter_topic(topic.name):
+            overrides |= protecting_overrides(topic.name, overrides, before=NO_DEFAULTS, after=defaults)
+        config = settings_under(defaults, topic.name, overrides)
         check_tiering_settings(config)
         if config.remote_storage_enable:
             self._require_object_store()
         if is_internal(topic.name):
             return {**topic.config, **settings_of_internal_topics(feature_level)}
-        return dict(topic.config)
+        return overrides
 
     def _require_object_store(self) -> None:
         if self._sessions.lack_object_store(self._state.image.brokers):
@@ -402,7 +408,7 @@ class Topics:
         """
         topic = self._find(request.topic)
         changes = config_changes(
-            CONFIG_KEYS,
+            STORED_KEYS,
             "topic",
             topic.config,
             set_values=request.set_values,
@@ -422,9 +428,11 @@ class Topics:
         if request.share.owner and growth > 0 and growth > remaining_topic_config_bytes(self._state.image, topic.owner):
             raise settings_refusal("topic", topic.owner)
         check_queue_settings(after)
+        check_flush_settings(after)
+        settings = settings_under(self._state.image.topic_defaults, topic.name, after)
         if request.catalog_epoch is None:  # a queue's definition must not fail over an operator's local retention
-            self._check_tiering(topic, TopicConfig.of_topic(topic.name, after))
-        records += self._consequences(topic, after, changes.keys())
+            self._check_tiering(topic, settings)
+        records += self.partition_changes(topic, settings, changes.keys())
         return Result(records=() if request.validate_only else tuple(records), response=None)
 
     def _check_tiering(self, topic: TopicImage, after: TopicConfig) -> None:
@@ -435,11 +443,13 @@ class Topics:
         if after.remote_storage_enable and not before.remote_storage_enable:
             self._require_object_store()
 
-    def _consequences(self, topic: TopicImage, config: Mapping[str, str], changed: Set[str]) -> list[MetadataRecord]:
-        clears_eligible = "min.insync.replicas" in changed
-        if not clears_eligible and "unclean.leader.election.enable" not in changed:
+    def partition_changes(self, topic: TopicImage, after: TopicConfig, written: Set[str]) -> list[MetadataRecord]:
+        """Return what new settings, own or inherited, change in the partitions; see `alter_config`."""
+        before = topic.settings
+        clears_eligible = "min.insync.replicas" in written or after.min_insync_replicas != before.min_insync_replicas
+        if not clears_eligible and after.unclean_leader_election_enable == before.unclean_leader_election_enable:
             return []
-        rules = PartitionRules.of(TopicConfig.of_topic(topic.name, config), trust_synced_logs=self._trust_synced_logs)
+        rules = PartitionRules.of(after, trust_synced_logs=self._trust_synced_logs)
         live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         records: list[MetadataRecord] = []
         for partition in topic.partitions.values():

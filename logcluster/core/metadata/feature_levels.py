@@ -30,7 +30,8 @@ from logcluster.core.metadata.records import (
     TopicRecord,
     UserRecord,
 )
-from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.topic_config import STORED_KEYS
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from logcluster.model.internal_topics import ONCE_INTERNAL_PREFIX, is_internal
 from logcluster.model.rights import ResourceType
 
@@ -67,6 +68,8 @@ FOLLOWER_READS_LEVEL: Final = 3
 """From here on every broker serves consumers as a follower; older ones would send them back to the leader."""
 NODE_SETTINGS_LEVEL: Final = 3
 """From here on every node applies dynamic settings."""
+TOPIC_DEFAULTS_LEVEL: Final = 4
+"""From here on topics inherit cluster-wide defaults; older leaders would delete records by the built-in ones."""
 NEGATIVE_OFFSETS_LEVEL: Final = 3
 """From here on a group may store negative offsets; older brokers would pass them on to native clients."""
 EXTERNAL_ADDRESSES_LEVEL: Final = 3
@@ -132,14 +135,14 @@ def _level_of_kind(record: MetadataRecord) -> int:
             return MOVES_LEVEL if isinstance(record, BalanceRecord) else TIERING_LEVEL
         case FeatureLevelRecord(feature_level=feature_level):
             return feature_level
-        case ConfigRecord(key=key, value=value) if key in CONFIG_KEYS:
-            return CONFIG_KEYS[key].level_of(value)
+        case ConfigRecord(key=key, value=value) if key in STORED_KEYS:
+            return STORED_KEYS[key].level_of(value)
         case GroupConfigRecord(key=key, value=value):
             return GROUP_CONFIG_KEYS[key].level_of(value) if key in GROUP_CONFIG_KEYS else GROUP_CONFIG_LEVEL
         case UserRecord(user=user) if user.access_keys or any(one.verbatim_stored_key for one in user.verifiers):
             return ACCESS_KEYS_LEVEL if user.access_keys else VERBATIM_PASSWORDS_LEVEL
         case NodeSettingRecord():
-            return NODE_SETTINGS_LEVEL
+            return TOPIC_DEFAULTS_LEVEL if record.key in TOPIC_KEYS else NODE_SETTINGS_LEVEL
         case RightsRecord():
             is_mqtt = isinstance(record, AclRecord) and record.acl.resource_type is ResourceType.MQTT_TOPIC
             return MQTT_ACLS_LEVEL if is_mqtt else RIGHTS_LEVEL

@@ -43,6 +43,8 @@ from logcluster.core.metadata.records import (
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, check_partition
 from logcluster.core.metadata.rights_image import RightsDraft, RightsImage
+from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.core.metadata.topic_defaults import defaults_in, inherited_values
 from logcluster.model.errors import CoordinatorNotAvailable, UnsupportedVersion
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.invariants import InvariantViolation, invariant
@@ -55,7 +57,7 @@ _NO_CONFIG: Final[Mapping[str, str]] = {}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicImage:
-    """One topic; `config` holds only what differs from the defaults, and `remote_logs` only tiered partitions."""
+    """One topic; `config` holds only its overrides, and `remote_logs` only tiered partitions."""
 
     name: str
     topic_id: TopicId
@@ -63,6 +65,13 @@ class TopicImage:
     config: Mapping[str, str]
     remote_logs: ChunkedMap[RemoteLog] = field(default_factory=ChunkedMap)
     owner: str = ""
+    inherited: Mapping[str, str] = field(default_factory=dict)
+    """Derived: the cluster-wide defaults that apply wherever `config` has no value."""
+
+    @property
+    def settings(self) -> TopicConfig:
+        """The settings in effect."""
+        return TopicConfig.of_topic(self.name, {**self.inherited, **self.config})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,6 +129,11 @@ class MetadataImage:
     def settings_of(self, node_id: int | None) -> Mapping[str, str]:
         """Return the overrides of one node, or the cluster-wide values for None."""
         return self.node_settings.get(node_id, _NO_CONFIG)
+
+    @property
+    def topic_defaults(self) -> Mapping[str, str]:
+        """The cluster-wide defaults, by the names of the topic settings."""
+        return defaults_in(self.settings_of(None))
 
     def is_dead_letter_topic(self, name: str) -> bool:
         """Whether a topic of this name takes the dead letters of some group, by default or by its settings."""
@@ -244,7 +258,7 @@ class MetadataImage:
                 changed.extend(topic.partitions.values())
                 continue
             changed.extend(topic.partitions.changed_since(before.partitions))
-            if before.config != topic.config:
+            if (before.config, before.inherited) != (topic.config, topic.inherited):
                 config_changed.append(topic_id)
         removed = [
             topic
@@ -311,13 +325,14 @@ class _TopicDraft:
     remote_logs: ChunkedMapDraft[RemoteLog]
     owner: str
 
-    def build(self) -> TopicImage:
+    def build(self, defaults: Mapping[str, str]) -> TopicImage:
         return TopicImage(
             name=self.name,
             owner=self.owner,
             topic_id=self.topic_id,
             partitions=ChunkedMap.of(self.partitions),
             config=self.config,
+            inherited=inherited_values(self.name, self.config, defaults),
             remote_logs=ChunkedMap.of(self.remote_logs),
         )
 
@@ -404,10 +419,13 @@ class MetadataDraft:
     def build(self, *, offset: int, term: int) -> tuple[MetadataImage, MetadataDelta]:
         """The image after the batch, and what it changed; once."""
         base, changes = self._base, self._changes
+        defaults = defaults_in(self._node_settings.get(None, _NO_CONFIG))
+        if defaults != base.topic_defaults:
+            self._inherit(defaults)
         if self._drafts:
             topics = self._writable_topics()
             for topic_id, draft in self._drafts.items():
-                topics[topic_id] = draft.build()
+                topics[topic_id] = draft.build(defaults)
         image = MetadataImage(
             offset=offset,
             term=term,
@@ -441,6 +459,13 @@ class MetadataDraft:
         """The image of a snapshot, whose deletions stand beside the records; once."""
         image, _ = self.build(offset=offset, term=term)
         return replace(image, deleted_topic_ids=dict.fromkeys(deleted_topic_ids))
+
+    def _inherit(self, defaults: Mapping[str, str]) -> None:
+        topics = self._writable_topics()
+        for topic_id, topic in topics.items():
+            if (inherited := inherited_values(topic.name, topic.config, defaults)) != topic.inherited:
+                topics[topic_id] = replace(topic, inherited=inherited)
+                self._changes.configs[topic_id] = None
 
     def _writable_topics(self) -> dict[TopicId, TopicImage]:
         if self._topics is None:
@@ -564,7 +589,7 @@ class MetadataDraft:
         while len(self._deleted) > DELETED_TOPIC_IDS_REMEMBERED_MAX:
             del self._deleted[next(iter(self._deleted))]
         self._changes.forget(topic_id)
-        self._changes.removed.append(draft.build())
+        self._changes.removed.append(draft.build(self._base.topic_defaults))
 
     def _change_config(self, record: ConfigRecord | GroupConfigRecord) -> None:
         if isinstance(record, GroupConfigRecord):

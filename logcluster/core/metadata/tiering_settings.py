@@ -12,7 +12,7 @@ from logcluster.model.tiering.remote_log import RemoteLog
 
 def may_have_objects(topic: TopicImage) -> bool:
     """Whether a topic is or was tiered."""
-    return bool(topic.remote_logs) or TopicConfig.of_topic(topic.name, topic.config).remote_storage_enable
+    return bool(topic.remote_logs) or topic.settings.remote_storage_enable
 
 
 def check_tiering_settings(config: TopicConfig) -> None:

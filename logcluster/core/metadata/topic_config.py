@@ -27,6 +27,7 @@ from logcluster.core.metadata.config_keys import (
     settings_cache,
 )
 from logcluster.core.metadata.handovers import decode_handovers
+from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, replica_list
 from logcluster.model.errors import InvalidConfig, InvalidGroupId
 from logcluster.model.internal_topics import is_internal
@@ -352,6 +353,8 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
         ),
     )
 }
+STORED_KEYS: Final[Mapping[str, ConfigKey]] = {**CONFIG_KEYS, **INERT_KEYS}
+"""All overrides that a topic can have."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -456,7 +459,7 @@ def _parsed(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
 
 def validate_overrides(overrides: Mapping[str, str], *, feature_level: int) -> None:
     """As `check_overrides`, of a topic."""
-    check_overrides(CONFIG_KEYS, "topic", overrides, feature_level=feature_level)
+    check_overrides(STORED_KEYS, "topic", overrides, feature_level=feature_level)
 
 
 _NEED_EVERY_RECORD: Final = ("queue.bytes.max", "queue.delete.finished", "queue.length.max")

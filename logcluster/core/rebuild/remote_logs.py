@@ -15,7 +15,6 @@ from logcluster.core.metadata.feature_levels import TIERING_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, RemoteLogRecord
 from logcluster.core.metadata.tiering_settings import may_have_objects
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.tiering.names import partition_folder
 from logcluster.model.errors import RemoteDataDamaged
 from logcluster.model.ids import TopicIdPartition
@@ -83,7 +82,7 @@ def plan_remote_logs(image: MetadataImage, stored: Mapping[TopicIdPartition, Sto
         adopted_count = len(plan.adopted)
         for index in topic.partitions:
             _plan_partition(plan, image, topic, index, stored.get(TopicIdPartition(topic.topic_id, index)))
-        if len(plan.adopted) > adopted_count and TopicConfig.of_topic(topic.name, topic.config).is_compacted:
+        if len(plan.adopted) > adopted_count and topic.settings.is_compacted:
             plan.records += [ConfigRecord(topic=topic.name, key=key, value=to) for key, to in _KEEP_EVERYTHING.items()]
             plan.uncompacted.append(topic.name)
     if plan.adopted and image.feature_level < TIERING_LEVEL:

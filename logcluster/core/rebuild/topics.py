@@ -14,7 +14,8 @@ from typing import Final
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.core.metadata.topic_config import TopicConfig, settings_of_internal_topics
+from logcluster.core.metadata.topic_config import settings_of_internal_topics
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, protecting_overrides, settings_under
 from logcluster.core.rebuild.partitions import PartitionOutcome, PartitionPlan, plan_partition
 from logcluster.core.rebuild.reports import BrokerReport, LogReport
 from logcluster.model.errors import InvalidRequest
@@ -93,9 +94,10 @@ def plan_topics(
             config = dict(known.config)
             if count > len(known.partitions):
                 plan.extended[name] = count
-        settings = TopicConfig.of_topic(name, config)
+        settings = settings_under(image.topic_defaults, name, config)
         if settings.unclean_leader_election_enable:
-            plan.records.append(ConfigRecord(topic=name, key=_UNCLEAN_ELECTIONS, value=None))
+            value = "false" if _UNCLEAN_ELECTIONS in image.topic_defaults else None
+            plan.records.append(ConfigRecord(topic=name, key=_UNCLEAN_ELECTIONS, value=value))
             plan.unclean_disabled.append(name)
         for registration in _registrations(found, known, count, broker_ids=broker_ids, lost=lost):
             logs = found.logs.get(registration.partition, {})
@@ -162,6 +164,7 @@ def _partition_count(found: FoundTopic, known: TopicImage | None, stated: int | 
 def _adopt(image: MetadataImage, found: FoundTopic, records: list[MetadataRecord]) -> dict[str, str]:
     """Add the records that create a topic, and return its settings."""
     config = {"retention.ms": "-1"}
+    config |= protecting_overrides(found.name, config, before=NO_DEFAULTS, after=image.topic_defaults)
     if is_internal(found.name):
         config |= {**INTERNAL_TOPIC_CONFIG, **settings_of_internal_topics(image.feature_level)}
     if found.name in image.topic_ids:

@@ -7,6 +7,7 @@ from typing import Final
 from logcluster.broker.cluster_clock import ClusterTimeClock
 from logcluster.broker.replication.upkeep import ReplicaUpkeep
 from logcluster.core import cluster_time
+from logcluster.core.metadata import topic_defaults
 from logcluster.node.cluster_time import ClusterTimeKeeper
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.editing import Edit, Patch
@@ -34,6 +35,14 @@ ABLATIONS: Final = (
         source="Gray and Cheriton, SOSP 1989 (leases)",
         expected=EARLY,
         patch=Patch(Edit(ReplicaUpkeep.unheld_offset, "if not self.may_delete():", "if False:")),
+    ),
+    Ablation(
+        name="defaults-spare-queues",
+        safeguard="a queue inherits no cluster-wide default that deletes more records",
+        promise="P11",
+        source="KIP-226 (dynamic broker configuration)",
+        expected=EARLY,
+        patch=Patch(Edit(topic_defaults._holds_state, "bool(overrides.get(QUEUE_GROUP_KEY))", "False")),
     ),
     Ablation(
         name="cluster-time",

@@ -152,7 +152,7 @@ class Context:
     def _config_of(self, topic: TopicImage) -> TopicConfig:
         known = self._configs.get(topic.topic_id)
         if known is None or known[0] is not topic:
-            known = self._configs[topic.topic_id] = (topic, TopicConfig.from_overrides(topic.config))
+            known = self._configs[topic.topic_id] = (topic, topic.settings)
         return known[1]
 
     def adopt(self, watch: Watch, key: PartitionKey, partition: Partition) -> tuple[Copy, bool]:

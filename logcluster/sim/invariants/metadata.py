@@ -11,7 +11,6 @@ from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import InvariantViolation
 from logcluster.sim.invariants.context import Context, Watch
@@ -118,7 +117,7 @@ class Metadata:
             not before.in_sync_replicas
             and all(self._has_new_disk(image, member) for member in before.eligible_leader_replicas)
             and leader_id in before.last_known_leaders
-            and TopicConfig.from_overrides(image.topics[after.topic_id].config).flush_mode == "sync"
+            and image.topics[after.topic_id].settings.flush_mode == "sync"
         )
         # The record that adds a target replica to the ISR may complete the move; `_check_members` checks its log.
         has_just_joined = (
@@ -278,6 +277,8 @@ def _difference(expected: MetadataImage, found: MetadataImage) -> str:
             return f"topic {topic.name} is missing"
         if other.config != topic.config:
             return f"the settings of {topic.name} are {dict(other.config)}, but the log has {dict(topic.config)}"
+        if other.inherited != topic.inherited:
+            return f"{topic.name} inherits {dict(other.inherited)}, but the log has {dict(topic.inherited)}"
         for index, partition in topic.partitions.items():
             if other.partitions.get(index) != partition:
                 return f"{topic.name}-{index} is {other.partitions.get(index)}, but the log has {partition}"

@@ -12,7 +12,6 @@ from functools import partial
 
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.sim.invariants.context import Context
 from logcluster.sim.invariants.history import Copy
 from logcluster.sim.invariants.view import PartitionKey, stored_names, watch_deletions
@@ -66,7 +65,7 @@ class Moves:
         if not any(member in before.in_sync_replicas for member in removed):
             return
         topic = image.topics[after.topic_id]
-        required = min(TopicConfig.of_topic(topic.name, topic.config).min_insync_replicas, after.replication_factor)
+        required = min(topic.settings.min_insync_replicas, after.replication_factor)
         if len(after.in_sync_replicas) < required:
             self._context.report(
                 "move-below-min-isr",

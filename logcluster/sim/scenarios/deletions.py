@@ -42,6 +42,15 @@ async def _leader_with_old_settings(stage: Stage) -> None:
     _expect_records(stage, leader)
 
 
+async def _default_is_lowered(stage: Stage) -> None:
+    leader = stage.controller()
+    await stage.create_topic("orders", [leader, *stage.others(leader)], queue_group="billing")
+    await stage.send(await stage.writer(), "orders", 3)
+    await stage.ask(lambda client: client.admin.alter_settings({"log.retention.ms": 100}))
+    await stage.sleep(1_500)
+    _expect_records(stage, leader)
+
+
 async def _clock_jumps(stage: Stage) -> None:
     leader = stage.controller()
     await _fill(stage, [leader, *stage.others(leader)], HOUR_MS)
@@ -178,6 +187,16 @@ SCENARIOS: Final = (
         expected=EARLY,
         play=_only_broker_starts_ahead,
         options=StageOptions(brokers=1, settings=SETTINGS),
+    ),
+    Scenario(
+        name="default-retention-lowered",
+        title="An operator lowers the cluster's default retention, and a queue loses its waiting jobs",
+        source="KIP-226 (dynamic broker configuration)",
+        safeguard="a queue inherits no default that deletes more records",
+        ablation="defaults-spare-queues",
+        expected=EARLY,
+        play=_default_is_lowered,
+        options=OPTIONS,
     ),
     Scenario(
         name="first-segment-lost",

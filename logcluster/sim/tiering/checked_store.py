@@ -8,7 +8,6 @@ from typing import Final
 from unittest.mock import patch
 
 from logcluster.broker.tiering import deleted_topics, led_partition, reader, service, upload, writer
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.tiering import manifest
 from logcluster.core.tiering.forks import is_kept, reserved_revisions
 from logcluster.sim.invariants.context import Context
@@ -80,7 +79,7 @@ class CheckedStore:
         for extent in tracked.listed.values():
             if extent is not None and extent.next_offset <= remote.start_offset:
                 yield f"{extent.name} is below the start offset {remote.start_offset}"
-        config = TopicConfig.from_overrides(self._context.image.topics[tracked.key.topic_id].config)
+        config = self._context.image.topics[tracked.key.topic_id].settings
         if not config.remote_storage_enable or config.remote_log_copy_disable:
             return
         for watch in self._context.watches.values():

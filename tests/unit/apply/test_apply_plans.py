@@ -140,7 +140,7 @@ def test_other_spellings_of_the_same_state_are_no_change() -> None:
         queues={"g": {"queue.retry.errors": "B=1,A=2"}},
     )
     text = """
-        topics: {t: {config: {cleanup.policy: [compact, delete], min.cleanable.dirty.ratio: .1, retention.ms: 7d}}}
+        topics: {t: {config: {cleanup.policy: [compact, delete], min.cleanable.dirty.ratio: .1, flush.mode: sync}}}
         users: {admin: {super_user: true, roles: [y, x]}, "CN=a, O=b": {roles: [y, x]}}
         acls: [{principal: [ANONYMOUS, "CN=a, O=b"], operation: READ, topic: t}]
         quotas: [{user: "CN=a, O=b", producer_byte_rate: 1MB}]
@@ -302,3 +302,9 @@ def test_a_plan_warns_if_a_denial_reaches_mqtt_users_who_are_leaving_the_role(ro
     text = json.dumps({"users": {"device": {"roles": [role]}}, "acls": [acl]})
     found = plan(text, State(NODE, users=users("device", roles=("old",))))
     assert str(found.warnings).count("miss messages") == count
+
+
+def test_a_declared_value_is_set_if_a_cluster_default_could_replace_it() -> None:
+    state = State(NODE, topics=topics("t"), topic_configs={"t": {}})
+    (change,) = plan("topics: {t: {config: {retention.ms: 7d}}}", state).changes
+    assert change.fields["retention.ms"].after == "604800000"

@@ -187,7 +187,8 @@ def test_saving_an_untouched_field_keeps_the_value(key: str, value: int) -> None
 
 
 def test_untouched_fields_of_a_new_topic_stay_defaults() -> None:
-    assert new_settings(Fields([("cleanup_policy", "delete"), ("retention", ""), ("settings", "\r\n")])) == {}
+    assert new_settings(Fields([("cleanup_policy", "delete")])) == {"cleanup.policy": "delete"}
+    assert new_settings(Fields([("cleanup_policy", ""), ("retention", ""), ("settings", "\r\n")])) == {}
 
 
 @pytest.mark.parametrize("settings", ["retention.ms=2h", "flush.mode", "flush.mode=never", "colour=red"])

@@ -18,7 +18,7 @@ from logcluster.model.errors import InvalidConfig
 def _newer_setting(monkeypatch):
     """A setting that came with level 2."""
     key = replace(CONFIG_KEYS["segment.ms"], feature_level=2)
-    monkeypatch.setitem(topic_config.CONFIG_KEYS, key.name, key)
+    monkeypatch.setitem(topic_config.STORED_KEYS, key.name, key)
 
 
 def test_a_new_topic_has_no_limit_on_timestamps():

@@ -31,7 +31,7 @@ BASE = (ClusterRecord(cluster_id="c"), TopicRecord(name="t", topic_id=TopicId(b"
 def newer_setting(monkeypatch: pytest.MonkeyPatch) -> str:
     """A setting that came with level 2."""
     key = replace(CONFIG_KEYS["segment.ms"], feature_level=2)
-    monkeypatch.setitem(topic_config.CONFIG_KEYS, key.name, key)  # type: ignore[arg-type]  # a dict behind its Mapping
+    monkeypatch.setitem(topic_config.STORED_KEYS, key.name, key)  # type: ignore[arg-type]  # a dict behind its Mapping
     return key.name
 
 

@@ -127,12 +127,12 @@ def test_stored_values_survive_a_snapshot_and_need_feature_level_3():
         encode_batch(records, feature_level=2)
     older, _ = EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)
     with pytest.raises(UnsupportedVersion, match="feature level 3"):
-        alter_settings(AlterSettings(set_values={"log.level": "debug"}), older, index=2)
+        alter_settings(AlterSettings(set_values={"log.level": "debug"}), older, lambda *_: [], index=2)
 
     # Node 0 is neither a broker nor a voter any more.
     with pytest.raises(NotFound):
-        alter_settings(AlterSettings(node_id=0, set_values={"log.level": "info"}), image, index=2)
-    assert alter_settings(AlterSettings(node_id=0, unset_keys=("log.level",)), image, index=2).records
+        alter_settings(AlterSettings(node_id=0, set_values={"log.level": "info"}), image, lambda *_: [], index=2)
+    assert alter_settings(AlterSettings(node_id=0, unset_keys=("log.level",)), image, lambda *_: [], index=2).records
 
 
 @pytest.mark.parametrize("method", sorted(RESCUE))

@@ -10,7 +10,7 @@ from contextlib import suppress
 from decimal import Decimal, DecimalException
 from typing import Any, Final
 
-from logcluster.api.kafka.admin.config_changes import Change, ConfigChanges, Edit
+from logcluster.api.kafka.admin.config_changes import Change, ConfigChanges, Edit, changes_of
 from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, ConfigSource, ConfigType
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.config import NodeConfig
@@ -20,6 +20,7 @@ from logcluster.core.controller.throttle_settings import FOLLOWER_RATE_SETTING, 
 from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 from logcluster.model.ids import Endpoint
 
@@ -68,19 +69,6 @@ _SOURCES: Final = {
     "cluster": ConfigSource.DYNAMIC_DEFAULT_BROKER,
     "default": ConfigSource.DEFAULT,
 }
-_OF_TOPICS: Final = {
-    "compression.type": "compression.type",
-    "log.cleanup.policy": "cleanup.policy",
-    "log.message.timestamp.type": "message.timestamp.type",
-    "log.retention.bytes": "retention.bytes",
-    "log.retention.ms": "retention.ms",
-    "log.roll.ms": "segment.ms",
-    "log.segment.bytes": "segment.bytes",
-    "message.max.bytes": "max.message.bytes",
-    "min.insync.replicas": "min.insync.replicas",
-    "unclean.leader.election.enable": "unclean.leader.election.enable",
-}
-"""What topics get that do not say otherwise: the defaults of settings of topics."""
 _FIXED: Final = {
     "default.replication.factor": REPLICATION_FACTOR_DEFAULT,
     "delete.topic.enable": True,
@@ -126,6 +114,9 @@ def broker_changes(edits: Iterable[Edit], image: MetadataImage, node_id: int | N
                 unset_keys.append(
                     key if key in image.settings_of(node_id) else dynamic_setting(key, broker_id=node_id).name
                 )
+        elif key in TOPIC_KEYS and edit.change in (Change.APPEND, Change.SUBTRACT):
+            changed = changes_of([edit._replace(name=TOPIC_KEYS[key])], OF_TOPICS, image.topic_defaults)
+            set_values[key] = changed.set_values[TOPIC_KEYS[key]]
         else:
             set_values[key] = _value_to_set(edit)
             dynamic_setting(key, broker_id=node_id)
@@ -140,8 +131,8 @@ def _value_to_set(edit: Edit) -> str:
         raise InvalidConfig(f"config {name} is not a list, so it does not support APPEND or SUBTRACT", key=name)
     if edit.change != Change.SET:
         raise InvalidRequest(f"unknown config operation {edit.change}")
-    if name in _OF_TOPICS:
-        raise InvalidConfig(f"{name} cannot be set for brokers; set {_OF_TOPICS[name]} on each topic", key=name)
+    if name in TOPIC_KEYS:
+        return OF_TOPICS.values.get((TOPIC_KEYS[name], text), text)
     if name in _FIXED or name in ("listeners", "advertised.listeners"):
         raise InvalidConfig(f"{name} cannot be changed while a node is running", key=name)
     if name in _MILLISECONDS_PER_UNIT or name in _DOUBLES:
@@ -155,11 +146,26 @@ def _value_to_set(edit: Edit) -> str:
 def cluster_defaults(image: MetadataImage) -> list[ConfigEntry]:
     """Return the cluster-wide dynamic values. Like Kafka, this lists nothing else."""
     known = all_settings()
-    return sorted(
+    of_nodes = [
         _entry(_KAFKA_NAMES.get(key, key), known[key], [(ConfigSource.DYNAMIC_DEFAULT_BROKER, text)])
         for key, text in image.settings_of(None).items()
         if key in known
-    )
+    ]
+    of_topics = [
+        entry._replace(synonyms=((entry.name, entry.source, entry.value),))
+        for entry in _topic_defaults(image)
+        if entry.source is not ConfigSource.DEFAULT
+    ]
+    return sorted([*of_nodes, *of_topics])
+
+
+def _topic_defaults(image: MetadataImage) -> list[ConfigEntry]:
+    defaults, entries = image.topic_defaults, list[ConfigEntry]()
+    for name, key in TOPIC_KEYS.items():
+        text = defaults.get(key, CONFIG_KEYS[key].default)
+        value = ConfigValue(key, text, True, text, CONFIG_KEYS[key].description, key in defaults)
+        entries += [entry._replace(name=name) for entry in OF_TOPICS.entries([value])]
+    return entries
 
 
 def broker_settings(settings: LiveSettings, image: MetadataImage, *, is_external: bool = False) -> list[ConfigEntry]:
@@ -168,12 +174,7 @@ def broker_settings(settings: LiveSettings, image: MetadataImage, *, is_external
     dynamic = {*image.settings_of(None), *image.settings_of(config.node.id)}
     names = {**{key: key for key in dynamic if key in defined and key not in _KAFKA_NAMES}, **_OF_NODE}
     of_node = [_entry(name, defined[key], _synonyms(defined[key], settings, image)) for name, key in names.items()]
-    entries: list[ConfigEntry] = []
-    for name, key in _OF_TOPICS.items():
-        known = CONFIG_KEYS[key]
-        default = ConfigValue(key, known.default, True, known.default, known.description)
-        entries += [entry._replace(name=name) for entry in OF_TOPICS.entries([default])]
-    entries += [
+    entries = [
         ConfigEntry(
             name,
             as_text(value),
@@ -185,7 +186,7 @@ def broker_settings(settings: LiveSettings, image: MetadataImage, *, is_external
         for name, value in _FIXED.items()
     ]
     entries += _listeners(config, is_external=is_external)
-    return sorted([*of_node, *(entry._replace(is_read_only=True) for entry in entries)])
+    return sorted([*of_node, *_topic_defaults(image), *(entry._replace(is_read_only=True) for entry in entries)])
 
 
 def _listeners(config: NodeConfig, *, is_external: bool) -> list[ConfigEntry]:
@@ -240,7 +241,7 @@ def _entry(name: str, setting: Setting, synonyms: list[tuple[ConfigSource, str]]
         type=_type(name, 0 if setting.name == "node.id" else setting.default),
         documentation=f"Set by {setting.name} {where}.",
         is_read_only=setting.scope is None,
-        synonyms=tuple(synonyms),
+        synonyms=tuple((name, *synonym) for synonym in synonyms),
     )
 
 

@@ -38,7 +38,7 @@ def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[st
     """What operations change.
 
     Args:
-        overrides: what is set at present.
+        overrides: what is set or inherited at present.
 
     Raises:
         InvalidRequest: a setting stands there twice, lacks its value, or the operation is unknown.
@@ -66,8 +66,6 @@ def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[st
         taken = names.take(edit.name, value)
         if taken is not None:
             set_values[taken[0]] = taken[1]
-        elif key in overrides:  # the value means the default
-            unset_keys.append(key)
     return ConfigChanges(set_values, tuple(unset_keys))
 
 

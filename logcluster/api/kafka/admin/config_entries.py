@@ -10,8 +10,10 @@ from typing import Final, NamedTuple
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+from logcluster.core.metadata.inert_configs import INERT_CONFIGS_LEVEL, INERT_KEYS
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY
-from logcluster.core.metadata.topic_config import CONFIG_KEYS, REMOTE_STORAGE_KEY
+from logcluster.core.metadata.topic_config import REMOTE_STORAGE_KEY, STORED_KEYS
+from logcluster.core.metadata.topic_defaults import CLUSTER_NAMES
 from logcluster.model.errors import InvalidConfig
 
 
@@ -47,8 +49,8 @@ class ConfigEntry(NamedTuple):
     type: ConfigType
     documentation: str
     is_read_only: bool = False
-    synonyms: tuple[tuple[ConfigSource, str], ...] | None = None
-    """The value from every source that has one, by precedence. None means `value` and `default`."""
+    synonyms: tuple[tuple[str, ConfigSource, str], ...] | None = None
+    """The name and value in every source that has one, by precedence. None means `value` and `default`."""
 
 
 class SettingNames(NamedTuple):
@@ -59,8 +61,6 @@ class SettingNames(NamedTuple):
         source: the source that is reported for values other than the default.
         renamed: our names by Kafka's names, where they differ.
         values: our values by setting and Kafka's value, where they differ.
-        without_effect: Kafka settings for behaviour that is automatic here, or for storage that does not exist here.
-            They are accepted but not stored.
         fixed: Kafka settings that cannot vary here, with the only accepted value.
     """
 
@@ -68,7 +68,6 @@ class SettingNames(NamedTuple):
     source: ConfigSource
     renamed: Mapping[str, str]
     values: Mapping[tuple[str, str], str]
-    without_effect: frozenset[str]
     fixed: Mapping[str, str]
 
     def take(self, name: str, value: str) -> tuple[str, str] | None:
@@ -77,8 +76,6 @@ class SettingNames(NamedTuple):
         Raises:
             InvalidConfig: Kafka has this, and nothing here does what the client wants.
         """
-        if name in self.without_effect or (name in _REPLICA_LISTS and not value):
-            return None
         if name in self.fixed:
             if value != self.fixed[name]:
                 raise InvalidConfig(
@@ -98,24 +95,30 @@ class SettingNames(NamedTuple):
         theirs = {(key, ours): value for (key, value), ours in self.values.items()}
         entries: list[ConfigEntry] = []
         for one in values:
-            key = self.keys[one.key]
-            entries.append(
-                ConfigEntry(
-                    name=names.get(one.key, one.key),
-                    value=theirs.get((one.key, one.value), one.value),
-                    default=theirs.get((one.key, one.default), one.default),
-                    source=ConfigSource.DEFAULT if one.is_default else self.source,
-                    type=type_of(key),
-                    documentation=one.description,
-                )
+            key, name = self.keys[one.key], names.get(one.key, one.key)
+            value, default, built_in = (
+                theirs.get((one.key, text), text) for text in (one.value, one.default, key.default)
             )
-        return entries
+            synonyms = [] if one.is_default else [(name, self.source, value)]
+            broker_name = CLUSTER_NAMES.get(one.key, name)
+            if one.has_cluster_default:
+                synonyms.append((broker_name, ConfigSource.DYNAMIC_DEFAULT_BROKER, default))
+            synonyms.append((broker_name, ConfigSource.DEFAULT, built_in if one.has_cluster_default else default))
+            source = synonyms[0][1]
+            entries.append(
+                ConfigEntry(name, value, default, source, type_of(key), one.description, synonyms=tuple(synonyms))
+            )
+        return entries + [
+            ConfigEntry(name, value, value, ConfigSource.DEFAULT, ConfigType.STRING, "This value is fixed.")
+            for name, value in self.fixed.items()
+        ]
 
 
 _REPLICA_LISTS: Final = frozenset({FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY})
-"""Tools copy their empty default, which has to work at every feature level, so it is not stored."""
 _LISTS: Final = _REPLICA_LISTS | frozenset({"cleanup.policy", "queue.retry.delays.ms", "queue.retry.errors"})
-_INTS: Final = frozenset({"max.message.bytes", "min.insync.replicas", "segment.bytes"})
+_INTS: Final = frozenset(
+    {"max.message.bytes", "min.insync.replicas", "segment.bytes", "index.interval.bytes", "segment.index.bytes"}
+)
 """Kafka has 32 bits for these."""
 
 
@@ -128,7 +131,7 @@ def type_of(key: ConfigKey) -> ConfigType:
         case bool():
             return ConfigType.BOOLEAN
         case int():
-            return ConfigType.INT if key.name in _INTS else ConfigType.LONG
+            return ConfigType.INT if key.name in _INTS or key.name.endswith(".level") else ConfigType.LONG
         case float():
             return ConfigType.DOUBLE
         case _:
@@ -138,24 +141,30 @@ def type_of(key: ConfigKey) -> ConfigType:
 _TIERING_OPTIONS: Final = ("local.retention.bytes", "local.retention.ms", "remote.log.copy.disable")
 
 
-def without_unusable_tiering(
-    values: Mapping[str, str], overrides: Mapping[str, str], *, feature_level: int
-) -> dict[str, str]:
-    """Drop the settings for tiered storage that cannot be stored, unless the topic is or becomes tiered.
+def storable_values(values: Mapping[str, str], overrides: Mapping[str, str], *, feature_level: int) -> dict[str, str]:
+    """Below feature level 4, drop what earlier releases accepted and ignored, because it may not be storable.
 
-    Release 0.2.0 accepted and ignored them, with any value and at feature level 2.
+    These are the configs without an effect, empty lists of replicas, and the tiering configs of untiered topics.
 
     Args:
         values: the settings that a client sets.
         overrides: those that the topic has.
     """
+    if feature_level >= INERT_CONFIGS_LEVEL:
+        return dict(values)
+    values = {
+        name: value
+        for name, value in values.items()
+        if not (name in INERT_KEYS and _can_store(INERT_KEYS[name], value, INERT_CONFIGS_LEVEL))
+        and (value or name not in _REPLICA_LISTS or name in overrides)
+    }
     enable = {**overrides, **values}.get(REMOTE_STORAGE_KEY, "false")
     if enable.lower() != "false":
         return dict(values)
     return {
         name: value
         for name, value in values.items()
-        if name not in (REMOTE_STORAGE_KEY, *_TIERING_OPTIONS) or _can_store(CONFIG_KEYS[name], value, feature_level)
+        if name not in (REMOTE_STORAGE_KEY, *_TIERING_OPTIONS) or _can_store(STORED_KEYS[name], value, feature_level)
     }
 
 
@@ -168,31 +177,11 @@ def _can_store(key: ConfigKey, value: str, feature_level: int) -> bool:
 
 
 OF_TOPICS: Final = SettingNames(
-    keys=CONFIG_KEYS,
+    keys=STORED_KEYS,
     source=ConfigSource.TOPIC,
     renamed={},
     values={("compression.type", "uncompressed"): "none"},
-    without_effect=frozenset(
-        {
-            "compression.gzip.level",
-            "compression.lz4.level",
-            "compression.zstd.level",
-            # Any topic can take dead letters; "false" is Kafka's default, which some tools copy.
-            "errors.deadletterqueue.group.enable",
-            "file.delete.delay.ms",
-            # What is acknowledged is on disk already, unless flush.mode says otherwise.
-            "flush.messages",
-            "flush.ms",
-            "index.interval.bytes",
-            "preallocate",
-            "remote.copy.lag.bytes",
-            "remote.copy.lag.ms",
-            "remote.log.delete.on.disable",
-            "segment.index.bytes",
-            "segment.jitter.ms",
-        }
-    ),
-    fixed={"max.decompressed.message.bytes": "2147483639"},
+    fixed={},
 )
 OF_GROUPS: Final = SettingNames(
     keys=GROUP_CONFIG_KEYS,
@@ -205,7 +194,6 @@ OF_GROUPS: Final = SettingNames(
         "share.record.lock.duration.ms": "queue.record.lock.duration.ms",
     },
     values={},
-    without_effect=frozenset(),
     fixed={
         "errors.deadletterqueue.copy.record.enable": "true",
         "share.isolation.level": "read_committed",

@@ -14,7 +14,7 @@ from logcluster.api.kafka.admin.config_entries import (
     OF_TOPICS,
     ConfigEntry,
     ConfigSource,
-    without_unusable_tiering,
+    storable_values,
 )
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -213,8 +213,9 @@ class ConfigRequests:
                 check_topic_name(name)
                 topic = image.topic_by_name(name)
                 overrides = {} if topic is None else topic.config
-                changes = changes_of(edits(asked, overrides), OF_TOPICS, overrides)
-                values = without_unusable_tiering(changes.set_values, overrides, feature_level=image.feature_level)
+                current = {} if topic is None else {**topic.inherited, **overrides}
+                changes = changes_of(edits(asked, overrides), OF_TOPICS, current)
+                values = storable_values(changes.set_values, overrides, feature_level=image.feature_level)
                 return AlterTopicConfig(
                     topic=name, set_values=values, unset_keys=changes.unset_keys, validate_only=validate_only
                 )
@@ -239,8 +240,8 @@ def _described(entry: ConfigEntry, has_synonyms: bool, has_documentation: bool) 
     synonyms: list[Any] = []
     if has_synonyms and entry.synonyms is not None:
         synonyms = [
-            described.DescribeConfigsSynonym(name=entry.name, value=value, source=source)
-            for source, value in entry.synonyms
+            described.DescribeConfigsSynonym(name=name, value=value, source=source)
+            for name, source, value in entry.synonyms
         ]
     elif has_synonyms:
         if entry.source is not ConfigSource.DEFAULT:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, without_unusable_tiering
+from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, storable_values
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
@@ -95,7 +95,7 @@ class TopicRequests:
             return topic(name=result.name, configs=None, **error_fields(result.error))
         try:
             if result.topic_id is None:
-                entries = self._changes.new_topic_config(wanted)
+                entries = self._changes.new_topic_config(result.name, wanted)
             else:
                 entries = self._changes.topic_config(caller, result.name)
         except LogClusterError as error:
@@ -227,7 +227,7 @@ def _new_topic(asked: Any, partitions_default: int, feature_level: int) -> NewTo
             hint="give each config a value, or omit it",
         )
     config = dict(filter(None, (OF_TOPICS.take(entry.name, entry.value) for entry in asked.configs)))
-    config = without_unusable_tiering(config, {}, feature_level=feature_level)
+    config = storable_values(config, {}, feature_level=feature_level)
     if asked.assignments:
         if asked.num_partitions != UNSET or asked.replication_factor != UNSET:
             raise InvalidRequest(

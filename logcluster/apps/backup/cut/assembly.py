@@ -16,11 +16,13 @@ from logcluster.core.metadata.records import (
     ConfigRecord,
     FeatureLevelRecord,
     MetadataRecord,
+    NodeSettingRecord,
     PartitionRecord,
     RegisterBrokerRecord,
     TopicRecord,
 )
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TopicConfig
+from logcluster.core.metadata.topic_defaults import defaults_in, inherited_values
 from logcluster.model.errors import NotReady, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
@@ -48,7 +50,7 @@ class CutPartition(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutTopic:
-    """A user topic at the cut. `config` has the settings that differ from the defaults, except `standby_source`."""
+    """A user topic at the cut. `config` has its overrides and inherited values, except `standby_source`."""
 
     name: str
     topic_id: TopicId
@@ -57,6 +59,7 @@ class CutTopic:
     is_compacted: bool
     partitions: tuple[CutPartition, ...]
     standby_source: str = ""
+    inherited_keys: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
@@ -87,6 +90,7 @@ class CutAssembly:
         self._reports = {(report.partition, report.leader_epoch): report for report in reports}
         self._topics: dict[str, _Topic] = {}
         self._by_id: dict[TopicId, _Topic] = {}
+        self._defaults: dict[str, str] = {}
 
     def add(self, record: MetadataRecord) -> None:
         """Take the next record.
@@ -111,6 +115,8 @@ class CutAssembly:
                 topic.reports[record.partition] = self._reports.get((key, record.leader_epoch))
             case ConfigRecord() if record.value is not None:
                 self._topics[record.topic].config[record.key] = record.value
+            case NodeSettingRecord(node_id=None) if record.value is not None:
+                self._defaults |= defaults_in({record.key: record.value})
 
     def has_topic(self, name: str) -> bool:
         """Whether a user topic of this name exists."""
@@ -142,14 +148,16 @@ class CutAssembly:
                 self.left_out.append(name)
             else:
                 reports = _all_reports(name, topic)
+                values = {**inherited_values(name, topic.config, self._defaults), **topic.config}
                 topics.append(
                     CutTopic(
                         name=name,
                         topic_id=topic.topic_id,
-                        config={key: value for key, value in topic.config.items() if key not in _CLOSING},
+                        config={key: value for key, value in values.items() if key not in _CLOSING},
+                        inherited_keys=tuple(sorted(values.keys() - topic.config.keys())),
                         standby_source=topic.config.get(STANDBY_SOURCE_KEY, ""),
                         replication_factor=topic.replication_factor,
-                        is_compacted=TopicConfig.from_overrides(topic.config).is_compacted,
+                        is_compacted=TopicConfig.from_overrides(values).is_compacted,
                         partitions=tuple(CutPartition(report.start_offset, report.end_offset) for report in reports),
                     )
                 )

@@ -80,7 +80,7 @@ class StateRestore:
         self._topics = topics
         self._outcomes = outcomes
         self._sending = sending
-        self._settings = settings
+        self.settings = settings
         self._rights = rights
         self._mqtt = mqtt
         self._standby_source = standby_source
@@ -157,7 +157,7 @@ class StateRestore:
         await self._rights.check()
         # An empty queue of the same name refuses these settings now, but is replaced first.
         queues = {name for name in self._topic_ids if name.startswith(NAMED_QUEUE_PREFIXES)}
-        await self._settings.run(validate_only=True, except_groups=queues)
+        await self.settings.run(validate_only=True, except_groups=queues)
         await self.check_mqtt()
 
     async def check_mqtt(self) -> None:
@@ -204,7 +204,7 @@ class StateRestore:
         partitions = await self._restored_partitions()
         translation = Translation(self._outcomes, partitions, expiry_gains_ms, self._context.cluster_time_ms())
         return {
-            **await self._settings.run(),
+            **await self.settings.run(),
             "offsets": await self._import_offsets(translation),
             "queues": await self._import_queues(translation),
             "schedules": await self._import_schedules(translation) + await self._import_recurring(translation),

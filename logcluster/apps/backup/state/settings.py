@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.context import Context
 from logcluster.core.metadata.records import GroupConfigRecord, MetadataRecord, NodeSettingRecord
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS, defaults_in
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 TIMEOUT_MS = 120_000
+
+
+async def read_topic_defaults(context: Context) -> Mapping[str, str]:
+    """Return a cluster's topic defaults. Only one broker is asked, and an older one omits the names."""
+    request = admin_pb2.DescribeSettingsRequest(names=TOPIC_KEYS, local=True)
+    response = await AdminCalls(context).ask(lambda stubs: stubs.admin.DescribeSettings, request)
+    return defaults_in({one.name: one.value for one in response.nodes[0].values if one.source == "cluster"})
 
 
 class SettingsRestore:
@@ -25,6 +33,12 @@ class SettingsRestore:
                 _add(self._groups.setdefault(record.group, empty), record)
             elif isinstance(record, NodeSettingRecord):
                 _add(self._cluster, record)
+
+    async def set_topic_defaults(self) -> None:
+        """Set only the topic defaults, so that topics can inherit them from their creation."""
+        if values := {name: text for name, text in self._cluster.set.items() if name in TOPIC_KEYS}:
+            request = admin_pb2.AlterSettingsRequest(set=values)
+            await self._calls.ask(lambda stubs: stubs.admin.AlterSettings, request, timeout_ms=TIMEOUT_MS)
 
     async def run(self, *, validate_only: bool = False, except_groups: Container[str] = ()) -> dict[str, int]:
         """Set the values, and return how many there are."""

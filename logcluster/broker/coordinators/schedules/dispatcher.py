@@ -39,7 +39,6 @@ from logcluster.core.coordinators.schedules.records import (
 from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import is_read_only
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import InvalidRecord, LogClusterError, NotReady, UnknownTopicId
 from logcluster.model.ids import TopicId, TopicPartition
@@ -389,7 +388,7 @@ class ScheduleDispatcher(Listener):
         topic = self._image().topics.get(partition.topic_id)
         if topic is None:
             raise UnknownTopicId("the topic is not yet in this broker's metadata", topic_id=partition.topic_id.hex())
-        room = room_of(TopicConfig.from_overrides(topic.config))
+        room = room_of(topic.settings)
         if is_guarded := not self._image().rights.is_open:
             may_write, fits = partial(self._may_write, topic.name), room.fits
             room = room._replace(fits=lambda content: may_write(author_in(content)) and fits(content))

@@ -16,7 +16,6 @@ from logcluster.core.coordinators.schedules.coordinator import RECORD_OVERHEAD_B
 from logcluster.core.coordinators.schedules.records import Definition, Flight, TimelineRecord, schedule_name, time_of
 from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.image import MetadataImage, TopicImage
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import InvalidRecord, UnknownTopicId
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.probes import probe
@@ -105,7 +104,7 @@ class Firing:
     async def _fire(self, timeline: Timeline, definition: Definition, wall_ms: int) -> None:
         name, topic = schedule_name(timeline.name), self._topic(definition.topic_id)
         self._access.check_author(author_in(definition.content), Operation.WRITE_TOPIC, topic.name, "schedule")
-        room = room_of(TopicConfig.from_overrides(topic.config))
+        room = room_of(topic.settings)
         sample = occurrence_content(definition.content, name, wall_ms)
         if not room.fits(sample):
             raise InvalidRecord(

@@ -17,7 +17,6 @@ from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.feature_levels import SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import check_writable
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
@@ -118,7 +117,7 @@ class LocalScheduleHost:
         Cancellation: they may be kept.
         """
         partition, topic = self._find(named)
-        config = TopicConfig.from_overrides(topic.config)
+        config = topic.settings
         keys = [key for key, _ in schedules]
         latest_ms = time_of(max(keys, default=b""))
         if latest_ms > self._clock.now_ms() + SCHEDULE_AHEAD_MS_MAX:

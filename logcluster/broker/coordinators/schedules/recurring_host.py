@@ -32,7 +32,6 @@ from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.core.metadata.feature_levels import RECURRING_SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import check_writable
-from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
@@ -253,7 +252,7 @@ class RecurringHost(Listener):
         missed = read_missed(request.missed)
         if missed is None:
             raise InvalidRequest(f"unknown rule for missed occurrences: {request.missed}")
-        content = encode_recurring_content(request.record, request.name, TopicConfig.from_overrides(topic.config))
+        content = encode_recurring_content(request.record, request.name, topic.settings)
         cron, timezone = " ".join(request.cron.split()), request.timezone or "UTC"
         definition = Definition(cron, timezone, topic.topic_id, content, missed)
         timetable_of(definition)

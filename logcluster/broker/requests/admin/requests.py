@@ -44,7 +44,8 @@ from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.feature_levels import TOPIC_OWNERS_LEVEL
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, HIDDEN_KEYS, keys_of
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
+from logcluster.core.metadata.topic_config import STORED_KEYS
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, inherited_values
 from logcluster.model.caller import NODE_USER, Caller
 from logcluster.model.errors import (
     InvalidConfig,
@@ -72,6 +73,8 @@ class ConfigValue(NamedTuple):
     is_default: bool
     default: str
     description: str
+    has_cluster_default: bool = False
+    """Whether `default` is a cluster-wide default instead of the built-in one."""
 
 
 class RecordDeletion(Protocol):
@@ -216,11 +219,11 @@ class AdminRequests:
         topic = self._loader.image.topic_by_name(name)
         if topic is None:
             raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
-        return _config_values(CONFIG_KEYS, topic.config)
+        return _config_values(STORED_KEYS, topic.config, topic.inherited)
 
-    def new_topic_config(self, config: Mapping[str, str]) -> list[ConfigValue]:
+    def new_topic_config(self, name: str, config: Mapping[str, str]) -> list[ConfigValue]:
         """All settings that a topic would have that is made with `config`, by key."""
-        return _config_values(CONFIG_KEYS, config)
+        return _config_values(STORED_KEYS, config, inherited_values(name, config, self._loader.image.topic_defaults))
 
     def group_config(self, caller: Caller, group: str) -> list[ConfigValue]:
         """All settings of a group by key, be there one or not.
@@ -264,7 +267,7 @@ class AdminRequests:
         self._access.check(caller, Operation.DELETE_RECORDS, topic)
         with audited(caller, "delete_records", f"{topic}-{partition}", before_offset=before_offset):
             found = self._loader.image.topic_by_name(topic) if obeys_cleanup_policy else None
-            if found is not None and not is_internal(topic) and not TopicConfig.from_overrides(found.config).is_deleted:
+            if found is not None and not is_internal(topic) and not found.settings.is_deleted:
                 raise InvalidConfig(
                     f"the cleanup.policy of {topic!r} does not allow deleting records",
                     hint="set cleanup.policy to delete or compact,delete first",
@@ -336,14 +339,17 @@ class AdminRequests:
         return result
 
 
-def _config_values(keys: Mapping[str, ConfigKey], config: Mapping[str, str]) -> list[ConfigValue]:
+def _config_values(
+    keys: Mapping[str, ConfigKey], config: Mapping[str, str], inherited: Mapping[str, str] = NO_DEFAULTS
+) -> list[ConfigValue]:
     return [
         ConfigValue(
             key,
-            known.canonical(config[key]) if key in config else known.default,
+            known.canonical(config[key]) if key in config else inherited.get(key, known.default),
             key not in config,
-            known.default,
+            inherited.get(key, known.default),
             known.description,
+            key in inherited,
         )
         for key, known in sorted(keys.items())
     ]

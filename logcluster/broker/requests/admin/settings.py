@@ -20,8 +20,9 @@ from logcluster.broker.requests.admin.operation import (
 )
 from logcluster.broker.requests.admin.retries import RESEND
 from logcluster.broker.requests.audit import AuditRecord
-from logcluster.config.dynamic import HIDDEN, all_settings, check_change, public_text
+from logcluster.config.dynamic import HIDDEN, check_change, named_settings, public_text, resolve
 from logcluster.core.controller.requests import AlterSettings, AlterSettingsResult
+from logcluster.core.mqtt.topics import TopicMap
 from logcluster.model.errors import NotController
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
 
@@ -43,7 +44,7 @@ def _write(request: AlterSettings) -> pb.AlterSettingsRequest:
 
 def _audit_record(request: AlterSettings) -> AuditRecord:
     """Refused requests are logged too, and the value of a setting that is not dynamic may be a secret."""
-    known = all_settings()
+    known = named_settings()
     values = {
         name: public_text(text) if name in known and known[name].scope else HIDDEN
         for name, text in request.set_values.items()
@@ -64,7 +65,11 @@ async def _alter(controller: ActiveController, request: AlterSettings) -> AlterS
         set_values=request.set_values,
         unset_keys=frozenset(request.unset_keys),
     )
-    result = await driver.submit_nowait(replace(request, set_values=texts, voter_ids=driver.voter_ids))
+    mqtt = resolve(controller.config, cluster={**active.image.settings_of(None), **texts}, own={}).config.mqtt
+    mqtt_topics = tuple(TopicMap.parse(mqtt.default_topic, mqtt.topics).topics)
+    result = await driver.submit_nowait(
+        replace(request, set_values=texts, voter_ids=driver.voter_ids, mqtt_topics=mqtt_topics)
+    )
     assert isinstance(result, AlterSettingsResult)
     return result
 

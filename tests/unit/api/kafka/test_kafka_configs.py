@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -35,7 +36,8 @@ from logcluster.config.dynamic import resolve
 from logcluster.config.live import LiveSettings
 from logcluster.core.controller.requests import CreateTopics, NewTopic
 from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.topic_config import CONFIG_KEYS
+from logcluster.core.metadata.inert_configs import INERT_KEYS
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, STORED_KEYS
 
 CONFIG = load(
     None,
@@ -128,7 +130,7 @@ async def test_every_version_is_told_how_a_topic_is_set(version: int) -> None:
     configured = Configured(retention_ms="5")
     told = {"include_documentation": True} if version >= 3 else {}
     result = await configured.describe(version=version, include_synonyms=True, **told)
-    assert (result.error_code, result.error_message, len(result.configs)) == (0, None, len(CONFIG_KEYS))
+    assert (result.error_code, result.error_message, len(result.configs)) == (0, None, len(STORED_KEYS))
     entries = {entry.name: entry for entry in result.configs}
     retention, policy = entries["retention.ms"], entries["cleanup.policy"]
     assert (retention.value, retention.config_source, retention.read_only) == ("5", ConfigSource.TOPIC, False)
@@ -221,8 +223,8 @@ async def test_settings_are_replaced_together(version: int) -> None:
     }
 
 
-async def test_what_frameworks_set_is_taken_and_kept_only_where_it_does_something() -> None:
-    configured = Configured()
+async def test_configs_without_effect_are_dropped_below_level_4() -> None:
+    configured = Configured(Cluster(feature_level=3))
     # Kafka Streams and Connect; an old Streams; MirrorMaker, which takes every default back.
     assert (
         await configured.alter(
@@ -252,13 +254,13 @@ async def test_what_frameworks_set_is_taken_and_kept_only_where_it_does_somethin
 def test_what_becomes_of_kafkas_settings_is_in_the_manual() -> None:
     manual = (Path(__file__).resolve().parents[4] / "docs/reference/kafka-compatibility.md").read_text(encoding="utf-8")
     for names in (OF_TOPICS, OF_GROUPS):
-        for name in (*names.without_effect, *names.fixed, *names.renamed, *names.renamed.values()):
+        for name in (*INERT_KEYS, *names.fixed, *names.renamed, *names.renamed.values()):
             assert f"`{name}`" in manual, name
 
 
 def test_settings_that_do_nothing_are_not_ours() -> None:
     for names in (OF_TOPICS, OF_GROUPS):
-        assert not names.keys.keys() & (names.without_effect | names.fixed.keys() | names.renamed.keys())
+        assert not names.keys.keys() & (names.fixed.keys() | names.renamed.keys())
         assert set(names.renamed.values()) <= names.keys.keys()
 
 
@@ -290,7 +292,7 @@ async def test_a_broker_tells_its_own_settings() -> None:
     assert entries["group.max.size"] == ("7", ConfigSource.STATIC_BROKER, False)
     assert entries["node.id"] == ("1", *static)
     assert entries["process.roles"] == ("controller,broker", *default)
-    assert entries["min.insync.replicas"] == ("2", *default)
+    assert entries["min.insync.replicas"] == ("2", ConfigSource.DEFAULT, False)
     assert entries["delete.topic.enable"] == ("true", *default)
     assert values(await configured.describe("", Resource.BROKER)) == {}
     throttle: Any = "replica.alter.log.dirs.io.max.bytes.per.second"
@@ -371,3 +373,43 @@ async def test_the_configs_of_a_tiered_topic_are_validated() -> None:
     assert await configured.alter(enable, ("local.retention.ms", Change.SET, "5")) == 0
     assert await configured.alter(invalid) == 40
     assert configured.overrides == {"remote.storage.enable": "true", "local.retention.ms": "5"}
+
+
+async def test_every_topic_config_reads_back_as_set() -> None:
+    configured = Configured(Cluster(feature_level=4))
+    wanted = {name: key.default for name, key in STORED_KEYS.items()} | {"segment.jitter.ms": "500", "flush.ms": "9"}
+    assert await configured.alter(*((name, Change.SET, value) for name, value in wanted.items())) == 0
+    described = (await configured.describe()).configs
+    assert {one.name: one.value for one in described if one.config_source == ConfigSource.TOPIC} == wanted
+    for name, value in (("segment.jitter.ms", "soon"), ("local.retention.ms", "1h"), ("flush.mode", "async")):
+        assert await configured.alter((name, Change.SET, value)) == 40
+    assert await configured.replace() == 0
+    assert configured.overrides == {}
+    assert OF_GROUPS.fixed.items() <= values(await configured.describe("jobs", Resource.GROUP)).items()
+
+
+async def test_topic_defaults_have_kafkas_sources_and_synonyms() -> None:
+    configured = Configured(Cluster(feature_level=4), retention_ms="5")
+    cluster: Any = configured.cluster
+    cluster.controller, cluster.committed, cluster.voter_ids = cluster, cluster.image, ()
+    cluster.submit_nowait, cluster.requests._settings = cluster.submit, SimpleNamespace(static=CONFIG)
+    defaults = {"log.retention.ms": "9", "compression.type": "uncompressed", "log.cleanup.policy": "compact"}
+    edits = [(name, Change.SET, value) for name, value in defaults.items()]
+    assert await configured.alter(*edits, kind=Resource.BROKER, name="1") == 40
+    assert await configured.alter(*edits, kind=Resource.BROKER, name="") == 0
+    assert values(await configured.describe("", Resource.BROKER)) == defaults
+
+    async def synonyms(key: str, *resource: Any) -> list[tuple[str, str, int]]:
+        (entry,) = (await configured.describe(*resource, keys=[key], include_synonyms=True)).configs
+        assert (entry.value, entry.config_source) == (entry.synonyms[0].value, entry.synonyms[0].source)
+        return [(one.name, one.value, one.source) for one in entry.synonyms]
+
+    inherited = [("log.retention.ms", "9", 3), ("log.retention.ms", "604800000", 5)]
+    assert await synonyms("retention.ms") == [("retention.ms", "5", 1), *inherited]
+    assert (
+        await configured.alter(("retention.ms", Change.DELETE, None), ("cleanup.policy", Change.APPEND, "delete")) == 0
+    )
+    assert configured.overrides == {"cleanup.policy": "compact,delete"}
+    assert await synonyms("retention.ms") == await synonyms("log.retention.ms", "1", Resource.BROKER) == inherited
+    assert await configured.replace(kind=Resource.BROKER, name="") == 0
+    assert await synonyms("retention.ms") == inherited[1:]

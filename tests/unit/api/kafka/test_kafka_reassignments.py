@@ -174,10 +174,10 @@ async def test_a_new_rate_leaves_a_decommission_alone(tool):
     assert tool.throttles() == [0, None]
 
 
-async def test_an_empty_list_removes_the_stored_one(tool):
+async def test_an_empty_list_replaces_the_stored_one(tool):
     await tool.configure(Resource.TOPIC, "t", {LEADER_REPLICAS_KEY: "0:0", FOLLOWER_REPLICAS_KEY: "0:2"})
     await tool.configure(Resource.TOPIC, "t", {FOLLOWER_REPLICAS_KEY: ""})
-    assert dict(tool.cluster.image.topic_by_name("t").config) == {LEADER_REPLICAS_KEY: "0:0"}
+    assert dict(tool.cluster.image.topic_by_name("t").config) == {LEADER_REPLICAS_KEY: "0:0", FOLLOWER_REPLICAS_KEY: ""}
 
 
 @pytest.mark.parametrize("text", ["0", "0:a", "*,0:1", "0:1:2", "-1:0"])

@@ -48,3 +48,7 @@ def test_start_marker():
 
 def test_clean_stop_needs_all_logs():
     proves("clean-stop-needs-all-logs", passes("partition-directory-lost"))
+
+
+def test_defaults_spare_queues():
+    proves("defaults-spare-queues", passes("default-retention-lowered"))

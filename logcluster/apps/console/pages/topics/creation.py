@@ -10,7 +10,6 @@ from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import Fields, InvalidInput
 from logcluster.apps.console.pages.topics.setting_values import parse_setting
 from logcluster.apps.console.routing import Routes
-from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model import errors
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX
@@ -63,7 +62,7 @@ async def _create(ctx: Context) -> str:
 def new_settings(fields: Fields) -> dict[str, str]:
     """The settings in the form. Those that were left alone stay defaults, and do not become overrides."""
     given = []
-    if (policy := fields.text("cleanup_policy")) not in ("", CONFIG_KEYS["cleanup.policy"].default):
+    if policy := fields.text("cleanup_policy"):
         given.append(("cleanup_policy", "cleanup.policy", policy))
     if retention := fields.text("retention"):
         given.append(("retention", "retention.ms", retention))

@@ -975,11 +975,14 @@ class ConfigEntry(_message.Message):
     IS_DEFAULT_FIELD_NUMBER: _builtins.int
     DEFAULT_VALUE_FIELD_NUMBER: _builtins.int
     DESCRIPTION_FIELD_NUMBER: _builtins.int
+    HAS_CLUSTER_DEFAULT_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     value: _builtins.str
     is_default: _builtins.bool
     default_value: _builtins.str
     description: _builtins.str
+    has_cluster_default: _builtins.bool
+    """`default_value` is a cluster-wide default, such as `log.retention.ms`, instead of the built-in one."""
     def __init__(
         self,
         *,
@@ -988,10 +991,11 @@ class ConfigEntry(_message.Message):
         is_default: _builtins.bool = ...,
         default_value: _builtins.str = ...,
         description: _builtins.str = ...,
+        has_cluster_default: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["default_value", b"default_value", "description", b"description", "is_default", b"is_default", "key", b"key", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["default_value", b"default_value", "description", b"description", "has_cluster_default", b"has_cluster_default", "is_default", b"is_default", "key", b"key", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -298,6 +298,8 @@ class Topic(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     READ_ONLY_FIELD_NUMBER: _builtins.int
     TIERED_FIELD_NUMBER: _builtins.int
+    COMPRESSION_FIELD_NUMBER: _builtins.int
+    PARTITIONER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     internal: _builtins.bool
@@ -305,6 +307,10 @@ class Topic(_message.Message):
     """The topic belongs to a standby: it has the setting `standby.source`."""
     tiered: _builtins.bool
     """The topic uses tiered storage, or has used it."""
+    compression: _builtins.str
+    """The codec that producers should use by default: the topic's `compression.type`. Empty if that is `producer`."""
+    partitioner: _builtins.str
+    """How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -319,10 +325,12 @@ class Topic(_message.Message):
         error: _errors_pb2.ErrorDetail | None = ...,
         read_only: _builtins.bool = ...,
         tiered: _builtins.bool = ...,
+        compression: _builtins.str = ...,
+        partitioner: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "name", b"name", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compression", b"compression", "error", b"error", "internal", b"internal", "name", b"name", "partitioner", b"partitioner", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
