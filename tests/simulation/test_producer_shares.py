@@ -33,3 +33,16 @@ async def test_new_producers_wait_at_their_users_share_until_idle_ones_expire(te
         await send_once(teams.ann, b"patient", 60_000)
     assert await teams.values("events") == [b"first", *[b"ann"] * 3, b"running", b"bob", b"patient"]
     assert context.pools["producers"].held_by("bob") == producer_budget.ENTRY_BYTES
+
+
+@with_teams(**{"pools.producers_bytes_max": 8 * producer_budget.ENTRY_BYTES})
+async def test_a_transaction_does_not_wait_for_its_timeout_at_a_full_share(teams):
+    await teams.root.admin.create_topic("events", partitions=1)
+    for _ in range(4):
+        await send_once(teams.ann, b"first")
+    async with (
+        teams.ann.producer(transactional_id="shop", transaction_timeout_ms=3_000) as producer,
+        producer.transaction() as transaction,
+    ):
+        await transaction.send("events", b"second")
+    assert not teams.nodes[0].node.context.pools.refusals["pools.producers_bytes_max"]

@@ -207,7 +207,9 @@ class AppendBatcher:
         """Note the user of a producer that has none yet, or refuse its batch."""
         (call, part), producer_id = member, header.producer_id
         user = "" if call.caller.is_node else call.caller.principal
-        if user and self._producers is not None and producer_id not in new_users and producers.get(producer_id) is None:
+        is_new = producer_id not in new_users and producers.get(producer_id) is None
+        # Refusing a transaction would only make it time out: its marker creates the entry anyway.
+        if user and self._producers is not None and is_new and not header.is_transactional:
             batch = producer_id, header.producer_epoch, header.base_sequence
             try:
                 self._producers.admit(user, producers, batch, self._clock.monotonic_ms())
