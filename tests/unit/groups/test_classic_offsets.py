@@ -117,6 +117,29 @@ def test_offsets_of_topics_that_members_read_are_not_deleted(bench):
     assert bench.delete_offsets(("t", None, 0)) == (None,)
 
 
+@pytest.mark.parametrize(
+    ("member", "event", "count"),
+    [
+        ({}, None, 1),
+        ({"metadata": subscription("u")}, None, 0),
+        ({"metadata": b"?"}, None, 0),
+        ({"protocol_type": "connect"}, None, 0),
+        ({}, lambda bench: bench.enter("b"), 0),
+        ({}, lambda bench: bench.commit_all(None, [bench.item("u-0", 3)], transaction=PAY), 0),
+    ],
+    ids=["left", "subscribed-or-assigned", "unreadable", "no-consumer", "rebalance", "transaction"],
+)
+def test_offsets_of_a_live_group_expire_only_if_their_topic_is_certainly_unused(member, event, count):
+    bench = ClassicBench(t=1, u=1)
+    bench.commit_all(None, [bench.item("t-0", 1), bench.item("u-0", 2)])
+    bench.gather("a", **member)
+    assert bench.sweep() == 0
+    if event is not None:
+        event(bench)
+    bench.pass_time(bench.coordinator.settings.offsets_retention_ms)
+    assert bench.sweep() == count
+
+
 def test_offsets_do_not_grow_old_while_members_come_together(bench):
     commit(bench, "a", 5)
     bench.go("a", "b")

@@ -23,6 +23,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.transactions import TransactionIdentity
 
 
 @pytest.fixture
@@ -314,6 +315,49 @@ def test_offsets_of_an_empty_group_go_after_the_retention_time_and_the_group_wit
     assert keeper.group.value is None
     assert keeper.group.key_count == 0
     assert keeper.store == {}
+
+
+def test_a_live_group_loses_the_offsets_of_a_topic_that_it_has_left(keeper):
+    keeper.commit_all(None, [keeper.item("t-0", 1), keeper.item("u-0", 2)])
+    keeper.join("a", "t")
+    for elapsed_ms, count in ((0, 0), (7 * DAY_MS - 1, 0), (1, 1)):
+        keeper.pass_time(elapsed_ms)
+        assert keeper.sweep() == count
+    assert keeper.fetch() == {"t-0": 1}
+
+
+def test_an_old_offset_survives_short_absences_of_its_only_subscriber(keeper):
+    keeper.commit(None, "u-0", 2)
+    keeper.join("a", "t")
+    for member in "bc":
+        keeper.join(member, "u")
+        keeper.settle()
+        keeper.pass_time(30 * DAY_MS)
+        assert keeper.sweep() == 0
+        keeper.leave(member)
+        keeper.settle()
+        assert keeper.sweep() == 0
+        keeper.pass_time(DAY_MS - 1)
+        assert keeper.sweep() == 0
+    keeper.pass_time(1)
+    assert keeper.sweep() == 1
+
+
+def test_a_pattern_keeps_the_offsets_of_its_topics(keeper):
+    keeper.commit_all(None, [keeper.item("t-0", 1), keeper.item("u-0", 2)])
+    keeper.join("a", regex="u.*")
+    keeper.sweep()
+    keeper.pass_time(7 * DAY_MS)
+    keeper.sweep()
+    assert keeper.fetch() == {"u-0": 2}
+
+
+def test_a_transaction_of_the_older_protocol_commits_without_naming_a_member(keeper):
+    keeper.join("a", "t")
+    items, transaction = [keeper.item("t-0", 1)], TransactionIdentity("pay", 7, 0)
+    with pytest.raises(NonEmptyGroup):
+        keeper.commit_all(None, items, transaction=transaction)
+    assert not any(keeper.commit_all(None, items, transaction=transaction, is_announced=True))
 
 
 def test_an_offset_that_a_tool_committed_lately_stays(keeper):

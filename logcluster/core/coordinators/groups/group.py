@@ -57,6 +57,7 @@ class Group(Entity[GroupStateRecord]):
         sessions: not recorded. They restart with every leadership.
         rounds: the rebalance state of classic members; not recorded.
         must_look_at_topics: topics may have changed since the last leadership; not recorded.
+        unsubscribed_since_ms: by topic, the first of the consecutive sweeps that found no subscriber; not recorded.
     """
 
     def __init__(self, name: str) -> None:
@@ -76,6 +77,7 @@ class Group(Entity[GroupStateRecord]):
         self.sessions = Sessions()
         self.rounds = Rounds()
         self.must_look_at_topics = False
+        self.unsubscribed_since_ms: dict[TopicId, int] = {}
         self._stored_bytes = GROUP_BYTES
 
     @property
@@ -197,6 +199,7 @@ class Group(Entity[GroupStateRecord]):
         """Give every member a whole session, and a whole time for giving up what it was told to."""
         self.sessions = Sessions()
         self.must_look_at_topics = bool(self.members)
+        self.unsubscribed_since_ms = {}
         for member_id in sorted(self.members):
             member = self.members[member_id]
             self.sessions.heard(member_id, now_ms=now_ms, timeout_ms=member.session_timeout_ms)

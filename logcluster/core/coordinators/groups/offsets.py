@@ -12,9 +12,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 from logcluster.core.coordinators.groups.classic import check_committer, heard_from
-from logcluster.core.coordinators.groups.consumer_protocol import subscribed_topics
+from logcluster.core.coordinators.groups.consumer_protocol import CONSUMER, assigned_partitions, subscribed_topics
 from logcluster.core.coordinators.groups.draft import Draft
 from logcluster.core.coordinators.groups.group import Group
 from logcluster.core.coordinators.groups.pending import (
@@ -65,6 +66,9 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
+
+UNSUBSCRIBED_GRACE_MS: Final = 24 * 60 * 60 * 1000
+"""The last commit to a quiet topic is old, and must survive a restart of the only member that subscribes to it."""
 
 
 def commit(group: Group, request: CommitOffsets, context: Context) -> Result[GroupStateRecord, CommitResult]:
@@ -117,7 +121,8 @@ def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
     if request.member_id is None:
         if request.member_epoch != NO_MEMBER_EPOCH:
             raise InvalidRequest(f"member epoch {request.member_epoch} requires a member id")
-        if group.members:
+        # Kafka's older transaction API cannot name the member. Its producer epoch fences it instead.
+        if group.members and not (request.transaction is not None and request.is_announced):
             raise NonEmptyGroup(
                 f"group {group.name!r} has {len(group.members)} active members, so only members can commit offsets",
                 member_count=len(group.members),
@@ -382,14 +387,47 @@ def _check_not_read(group: Group, partition: TopicIdPartition, topic: str) -> No
 # -- offsets that grow old ---------------------------------------------------------------------------------------------
 
 
+def _topics_in_use(group: Group, topics: Topics) -> set[str] | None:
+    """The topics that members subscribe to or own, whatever their rights. None if that is not certain."""
+    if group.value is None or group.state != "stable" or not group.rounds.is_idle:
+        return None
+    if group.value.generation is not None and group.value.generation.protocol_type != CONSUMER:
+        return None
+    used: set[str] = set()
+    for member in group.members.values():
+        used.update(member.topics, topics.matching(member.topic_regex) if member.topic_regex else ())
+    for classic in group.classic_members.values():
+        for _, metadata in classic.protocols:
+            if (subscribed := subscribed_topics(metadata)) is None:
+                return None
+            used |= subscribed
+        used.update(topic for topic, _ in assigned_partitions(classic.assignment) or ())
+    return used
+
+
+def _abandoned_topics(group: Group, context: Context) -> set[TopicId]:
+    """Note the topics that no member uses, and return those for which the grace period has passed."""
+    used, before, now_ms = _topics_in_use(group, context.topics), group.unsubscribed_since_ms, context.wall_ms
+    group.unsubscribed_since_ms = {
+        partition.topic_id: before.get(partition.topic_id, now_ms)
+        for partition, offset in group.offsets.items()
+        if used is not None and offset.topic not in used
+    }
+    grace_ms = min(UNSUBSCRIBED_GRACE_MS, context.settings.offsets_retention_ms)
+    return {topic_id for topic_id, since_ms in group.unsubscribed_since_ms.items() if now_ms - since_ms >= grace_ms}
+
+
 def _expired(group: Group, context: Context) -> list[TopicIdPartition]:
     """Offsets whose time is over, sorted; see `sweep`."""
-    return [
+    abandoned = _abandoned_topics(group, context)
+    oldest_ms = context.wall_ms - context.settings.offsets_retention_ms
+    return sorted(
         partition
-        for partition in sorted(group.offsets)
+        for partition, offset in group.offsets.items()
         if context.topics.name(partition.topic_id) is None
-        or _is_old(group, group.offsets[partition], context.settings, context.wall_ms)
-    ]
+        or _is_old(group, offset, context.settings, context.wall_ms)
+        or (partition.topic_id in abandoned and offset.commit_time_ms <= oldest_ms and partition not in group.unstable)
+    )
 
 
 def _is_old(group: Group, offset: OffsetValue, settings: GroupSettings, wall_ms: int) -> bool:
@@ -408,6 +446,8 @@ def sweep(group: Group, context: Context) -> Result[GroupStateRecord, int]:
     reads on from here. An offset of a deleted topic goes with the next sweep. A topic that the leader of a shard does
     not know is deleted, not too new: offsets are committed only for topics that the leader of then knew, and a later
     leader learned of its leadership from the same metadata, after that.
+
+    In a group with members, an offset of a topic that none of them uses expires by its commit time (KIP-496).
     """
     expired = _expired(group, context)
     if group.value is None:
