@@ -12,6 +12,7 @@ line, and answers each with a line: `{"ok": …}`, or `{"error": "what the clien
     commit     offsets                            -> as a member
     leave
     transact   topic, records, offsets, commit    -> as the member: writes, commits offsets, ends the transaction
+    abort                                         -> aborts the transaction after `transact` has failed
     create     topic, partitions                  (replicas: the cluster's default)
     partitions topic                              -> how many
     grow       topic, partitions

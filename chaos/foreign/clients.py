@@ -84,6 +84,7 @@ class ForeignKind:
         BUILT.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=BUILT) as directory:
             place = Path(directory) / self.name
+            place.mkdir()
             for path, content in sources.items():
                 (place / path).parent.mkdir(parents=True, exist_ok=True)
                 (place / path).write_bytes(content)
@@ -136,6 +137,34 @@ _KINDS: Final = (
     ),
 )
 KINDS: Final[Mapping[str, ForeignKind]] = MappingProxyType({kind.name: kind for kind in _KINDS})
+
+
+def _older_java(version: str) -> ForeignKind:
+    def command(built: Path) -> Sequence[str]:
+        *java, class_path, program = KINDS["java"].make()
+        return (*java, f"{built}/kafka-clients-{version}.jar:{class_path}", program)
+
+    artifact = f"-Dartifact=org.apache.kafka:kafka-clients:{version}"
+    step = ("mvn", "-q", "-B", "dependency:copy", artifact, "-DoutputDirectory=.")
+    return ForeignKind(f"java-{version}", command, tools=("mvn",), steps=(step,))
+
+
+def _older_python(kind: str, package: str, version: str) -> ForeignKind:
+    step = (sys.executable, "-m", "pip", "install", "--only-binary=:all:", "--target=.", f"{package}=={version}")
+    return ForeignKind(
+        f"{kind}-{version}", lambda built: ("env", f"PYTHONPATH={built}", *KINDS[kind].make()), steps=(step,)
+    )
+
+
+_OLDER_KINDS: Final = (
+    _older_java("2.8.2"),
+    _older_java("3.9.1"),
+    replace(_older_java("4.2.0"), protocols=("classic", "consumer")),
+    _older_python("confluent", "confluent-kafka", "2.0.2"),
+    _older_python("kafka-python", "kafka-python", "2.0.2"),
+)
+ALL_VERSIONS: Final[Mapping[str, ForeignKind]] = MappingProxyType({kind.name: kind for kind in _KINDS + _OLDER_KINDS})
+"""`KINDS`, and their programs on older libraries, which support only records, groups and transactions."""
 PLATFORM: Final = ForeignKind(
     "platform",
     lambda built: (*_JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{built}/classes:{built}/libs/*"),
@@ -149,7 +178,7 @@ CONNECT: Final = ForeignKind(
     tools=("java", "mvn"),
     steps=_java_steps("")[:1],
 )
-"""A worker of Kafka Connect, with its connectors for files."""
+"""A worker of Kafka Connect, with its connectors for files, and MirrorMaker 2."""
 BROKER: Final = ForeignKind(
     "broker",
     lambda built: (*_JAVA, "-Xmx384m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{built}/libs/*"),

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
-from chaos.foreign.clients import IN_PYTHON, KINDS, Unavailable
+from chaos.foreign.clients import ALL_VERSIONS, IN_PYTHON, Unavailable
 
 ROOT: Final = Path(__file__).parents[2]
 ANSWER_TIMEOUT_S: Final = 90.0
@@ -26,7 +26,7 @@ class ForeignClient:
     """A running program; `with`. It ends when nobody can ask it any more, however that came.
 
     Args:
-        kind: a name of `KINDS`.
+        kind: a name of `ALL_VERSIONS`.
         bootstrap: addresses of brokers.
         user: name and password of who it is; None: it does not say.
         ca_file: it speaks TLS, and trusts this authority; those in Python do.
@@ -42,7 +42,7 @@ class ForeignClient:
         known = {} if user is None else {"KAFKA_USER": user[0], "KAFKA_PASSWORD": user[1]}
         known |= {"KAFKA_CA_FILE": ca_file} if ca_file else {}
         self._process = subprocess.Popen(
-            [*KINDS[kind].make(), bootstrap],
+            [*ALL_VERSIONS[kind].make(), bootstrap],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

@@ -12,16 +12,7 @@ from confluent_kafka import (
     Message,
     Producer,
     TopicPartition,
-)
-from confluent_kafka.admin import (
-    AdminClient,
-    AlterConfigOpType,
-    ConfigEntry,
-    ConfigResource,
-    NewPartitions,
-    NewTopic,
-    OffsetSpec,
-    ResourceType,
+    admin,
 )
 
 from chaos.foreign.answering import (
@@ -52,7 +43,7 @@ class ConfluentProgram:
         self._common |= {"security.protocol": protocol()} | ({"ssl.ca.location": ca_file()} if ca_file() else {})
         if (known := user()) is not None:
             self._common |= {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": known[0], "sasl.password": known[1]}
-        self._admin = AdminClient(self._common)
+        self._admin = admin.AdminClient(self._common)
         self._producers: dict[str, Producer] = {}
         self._member: Consumer | None = None
         self._topic = self._id = ""
@@ -110,13 +101,14 @@ class ConfluentProgram:
         """Become a member."""
         settings: dict[str, Any] = {
             "group.id": group,
-            "group.protocol": protocol,
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
             "isolation.level": "read_committed",
         }
         if protocol == "classic":
             settings |= {"session.timeout.ms": SESSION_MS, "heartbeat.interval.ms": HEARTBEAT_MS}
+        else:
+            settings["group.protocol"] = protocol
         self._topic, self._id, self._moved, self._held = topic, id, set(), None
         self._member = Consumer(self._common | settings)
         self._member.subscribe([topic], on_assign=self._note_move, on_revoke=self._note_move, on_lost=self._note_move)
@@ -180,11 +172,15 @@ class ConfluentProgram:
         (producer.commit_transaction if commit else producer.abort_transaction)(TIMEOUT_S)
         return outcomes
 
+    def abort(self) -> None:
+        """Abort the transaction that has failed."""
+        self._producers[self._id].abort_transaction(TIMEOUT_S)
+
     # -- administration ----------------------------------------------------------------------------------------------
 
     def create(self, topic: str, partitions: int) -> None:
         """A topic with the cluster's default replicas."""
-        self._admin.create_topics([NewTopic(topic, partitions)])[topic].result(TIMEOUT_S)
+        self._admin.create_topics([admin.NewTopic(topic, partitions)])[topic].result(TIMEOUT_S)
 
     def partitions(self, topic: str) -> int:
         """How many it has."""
@@ -192,17 +188,17 @@ class ConfluentProgram:
 
     def grow(self, topic: str, partitions: int) -> None:
         """Add partitions."""
-        self._admin.create_partitions([NewPartitions(topic, partitions)])[topic].result(TIMEOUT_S)
+        self._admin.create_partitions([admin.NewPartitions(topic, partitions)])[topic].result(TIMEOUT_S)
 
     def configure(self, topic: str, name: str, value: str) -> None:
         """Change one setting."""
-        entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
+        entry = admin.ConfigEntry(name, value, incremental_operation=admin.AlterConfigOpType.SET)
+        resource = admin.ConfigResource(admin.ResourceType.TOPIC, topic, incremental_configs=[entry])
         self._admin.incremental_alter_configs([resource])[resource].result(TIMEOUT_S)
 
     def configured(self, topic: str, name: str) -> str:
         """One setting."""
-        resource = ConfigResource(ResourceType.TOPIC, topic)
+        resource = admin.ConfigResource(admin.ResourceType.TOPIC, topic)
         return str(self._admin.describe_configs([resource])[resource].result(TIMEOUT_S)[name].value)
 
     def truncate(self, topic: str, partition: int, offset: int) -> None:
@@ -213,11 +209,11 @@ class ConfluentProgram:
     def ends(self, topic: str, partitions: list[int]) -> Pairs:
         """First and next offset of each."""
         return [
-            (self._end(topic, each, OffsetSpec.earliest()), self._end(topic, each, OffsetSpec.latest()))
+            (self._end(topic, each, admin.OffsetSpec.earliest()), self._end(topic, each, admin.OffsetSpec.latest()))
             for each in partitions
         ]
 
-    def _end(self, topic: str, partition: int, which: OffsetSpec) -> int:
+    def _end(self, topic: str, partition: int, which: admin.OffsetSpec) -> int:
         place = TopicPartition(topic, partition)
         return int(self._admin.list_offsets({place: which})[place].result(TIMEOUT_S).offset)
 

@@ -50,12 +50,12 @@ class KafkaPythonProgram:
     def send(self, topic: str, records: list[Record], compression: str = "none") -> list[int | str]:
         """Idempotent, as everybody's default is by now."""
         kind = None if compression == "none" else compression
-        producer = self._producer(compression, enable_idempotence=True, compression_type=kind)
+        producer = self._producer(compression, enable_idempotence=True, compression_type=kind, retries=sys.maxsize)
         return self._send(producer, topic, records)
 
     def _producer(self, name: str, **settings: Any) -> Any:
         if name not in self._producers:
-            self._producers[name] = KafkaProducer(**self._common, **settings, linger_ms=2)
+            self._producers[name] = KafkaProducer(**self._common, **_supported(KafkaProducer, **settings), linger_ms=2)
         return self._producers[name]
 
     def _send(self, producer: Any, topic: str, records: list[Record]) -> list[int | str]:
@@ -93,7 +93,7 @@ class KafkaPythonProgram:
             group_id=group,
             auto_offset_reset="earliest",
             enable_auto_commit=False,
-            isolation_level="read_committed",
+            **_supported(KafkaConsumer, isolation_level="read_committed"),
             session_timeout_ms=SESSION_MS,
             heartbeat_interval_ms=HEARTBEAT_MS,
         )
@@ -115,7 +115,7 @@ class KafkaPythonProgram:
         self._member = None
 
     def _places(self, offsets: Pairs) -> dict[TopicPartition, OffsetAndMetadata]:
-        return {TopicPartition(self._topic, partition): OffsetAndMetadata(offset) for partition, offset in offsets}
+        return {TopicPartition(self._topic, partition): OffsetAndMetadata(offset, "") for partition, offset in offsets}
 
     # -- transactions ------------------------------------------------------------------------------------------------
 
@@ -131,6 +131,10 @@ class KafkaPythonProgram:
             producer.send_offsets_to_transaction(self._places(offsets), self._member.group_metadata())
         (producer.commit_transaction if commit else producer.abort_transaction)()
         return outcomes
+
+    def abort(self) -> None:
+        """Abort the transaction that has failed."""
+        self._producers[self._id].abort_transaction()
 
     # -- administration ----------------------------------------------------------------------------------------------
 
@@ -197,6 +201,11 @@ class KafkaPythonProgram:
 
 class _Moves(Moves, ConsumerRebalanceListener):
     """As the client wants it."""
+
+
+def _supported(client: Any, **settings: Any) -> dict[str, Any]:
+    """Version 2.0 has neither idempotence nor transactions."""
+    return {name: value for name, value in settings.items() if name in client.DEFAULT_CONFIG}
 
 
 def _outcome(future: Any) -> int | str:

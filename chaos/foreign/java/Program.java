@@ -92,6 +92,10 @@ public class Program {
                 yield null;
             }
             case "transact" -> transact(topic, asked);
+            case "abort" -> {
+                producers.get(transactionalId).abortTransaction();
+                yield null;
+            }
             default -> administer(topic, asked);
         };
     }

@@ -9,7 +9,7 @@ from typing import Any, Final
 from logcluster.api.kafka.brokers import NO_BROKER_ID, KafkaBroker, KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.codec.primitives import UUID_SIZE_BYTES
-from logcluster.api.kafka.errors import coordinator_error_code
+from logcluster.api.kafka.errors import FIND_COORDINATOR_CODES
 from logcluster.api.kafka.requests import Served
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.groups import GroupRequests, check_count
@@ -88,7 +88,7 @@ class CoordinatorRequests:
 def _fields(found: KafkaBroker | LogClusterError) -> dict[str, Any]:
     if isinstance(found, LogClusterError):
         return {
-            "error_code": coordinator_error_code(found),
+            "error_code": FIND_COORDINATOR_CODES(found),
             "error_message": found.message,
             "node_id": NO_BROKER_ID,
             "host": "",

@@ -22,13 +22,14 @@ from logcluster.api.kafka.codec.fetch import (
     read_fetch,
     write_fetched,
 )
-from logcluster.api.kafka.errors import error_code, leader_of
+from logcluster.api.kafka.errors import FETCH_CODES, leader_of
+from logcluster.api.kafka.internal_topics import NAMED_AS_IN_KAFKA, in_kafka_format
 from logcluster.api.kafka.requests import Answer, Presence, Request, Served
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.read_replica import ClientLocation, Redirects
-from logcluster.model.errors import RemoteDataDamaged, RemoteStorageUnavailable, UnknownTopicId
+from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable, UnknownTopicId
 from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import FETCH_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
@@ -89,7 +90,7 @@ class FetchRequests:
                 write_fetched((), request.version, error_code=FETCH_SESSION_ID_NOT_FOUND), request.turns
             )
         redirects = self._redirects_of(request) if asked.rack else None
-        writer = _Writer(asked, redirects, self._clock, is_external=request.caller.is_external)
+        writer = _Writer(request, asked, redirects, self._clock, self._brokers)
         items = [writer.wanted(item) for item in asked.partitions if item.topic]
         unknown = [writer.unknown(item) for item in asked.partitions if not item.topic]
         size_bytes_max = max(asked.size_bytes_max, 1)  # 0 would mean the default
@@ -145,8 +146,12 @@ class _Writer:
         redirects: those of the connection, or None if the client has no rack.
     """
 
-    def __init__(self, asked: FetchRequest, redirects: Redirects | None, clock: Clock, *, is_external: bool) -> None:
-        self._client = ClientLocation(asked.rack, is_kafka=True, is_external=is_external)
+    def __init__(
+        self, request: Request, asked: FetchRequest, redirects: Redirects | None, clock: Clock, brokers: KafkaBrokers
+    ) -> None:
+        self._request = request
+        self._brokers = brokers
+        self._client = ClientLocation(asked.rack, is_kafka=True, is_external=request.caller.is_external)
         self._redirects = redirects
         self.has_store_error = False
         self._clock = clock
@@ -178,6 +183,12 @@ class _Writer:
 
     async def write(self, fetched: FetchedPartition) -> tuple[PartitionRecords, int]:
         """A part, and how many bytes it takes."""
+        if fetched.topic in NAMED_AS_IN_KAFKA and fetched.batches:
+            try:
+                steps = in_kafka_format(fetched.topic, fetched.batches, self._brokers.topic_name)
+                fetched.batches = await run_in_turns(steps, self._request.turns)
+            except LogClusterError as error:
+                fetched.batches, fetched.error = b"", error
         return self.part(fetched), PART_ENVELOPE_SIZE_BYTES + len(fetched.topic) + len(fetched.batches)
 
     def part(self, fetched: FetchedPartition) -> PartitionRecords:
@@ -191,7 +202,7 @@ class _Writer:
         return PartitionRecords(
             fetched.topic,
             fetched.partition,
-            0 if error is None else error_code(error),
+            0 if error is None else FETCH_CODES(error, self._request.version),
             fetched.high_watermark if error is None else -1,
             fetched.last_stable_offset if error is None else -1,
             fetched.log_start_offset if error is None else -1,

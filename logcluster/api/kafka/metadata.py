@@ -21,7 +21,7 @@ from logcluster.api.kafka.codec.metadata import (
     write_metadata,
     write_topic,
 )
-from logcluster.api.kafka.errors import NONE, error_code
+from logcluster.api.kafka.errors import METADATA_CODES, NONE
 from logcluster.api.kafka.requests import Answer, Request, Served
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
 from logcluster.broker.requests.metadata import MetadataRequests
@@ -149,7 +149,7 @@ class KafkaMetadataRequests:
             topic = self._find(asked, wanted, image, request.caller)
         except LogClusterError as error:
             is_own = asked.name is not None and is_internal(asked.name)
-            return TopicAnswer(asked.name, asked.topic_id, error_code(error), is_own, NOT_ASKED)
+            return TopicAnswer(asked.name, asked.topic_id, METADATA_CODES(error, request.version), is_own, NOT_ASKED)
         key = layout_of(request.version), request.caller.is_external
         encoded = self._encoded[key]
         if wanted.topics is None:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.errors import error_code
+from logcluster.api.kafka.errors import LEADER_EPOCH_CODES, LIST_OFFSETS_CODES
 from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.model.errors import LogClusterError, UnsupportedVersion
@@ -67,7 +67,7 @@ class PositionRequests:
             )
 
         def refuse(asked: Any, error: LogClusterError) -> Any:
-            return part(partition_index=asked.partition_index, error_code=error_code(error))
+            return part(partition_index=asked.partition_index, error_code=LIST_OFFSETS_CODES(error, request.version))
 
         return response(
             topics=[
@@ -95,7 +95,7 @@ class PositionRequests:
             return part(partition=asked.partition, leader_epoch=epoch, end_offset=offset)
 
         def refuse(asked: Any, error: LogClusterError) -> Any:
-            return part(partition=asked.partition, error_code=error_code(error))
+            return part(partition=asked.partition, error_code=LEADER_EPOCH_CODES(error))
 
         return response(
             topics=[

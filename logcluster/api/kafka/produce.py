@@ -120,7 +120,7 @@ class ProduceRequests:
     def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[_Part]:
         return self._produce.open(
             request.caller,
-            partial(self._report, request.presence),
+            partial(self._report, request.presence, request.version),
             ended,
             acks_all=asked.acks == ACKS_ALL,
             timeout_ms=max(asked.timeout_ms, 0),
@@ -130,13 +130,18 @@ class ProduceRequests:
         )
 
     def _report(
-        self, presence: Presence | None, ack: _Part, produced: Produced | None, error: LogClusterError | None
+        self,
+        presence: Presence | None,
+        version: int,
+        ack: _Part,
+        produced: Produced | None,
+        error: LogClusterError | None,
     ) -> None:
         """Record the result of one partition."""
         if produced is not None:
             ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
         if error is not None:
-            ack.error_code, ack.message = produce_error_code(error), error.message
+            ack.error_code, ack.message = produce_error_code(error, version), error.message
             if ack.previous is not None and ack.previous.error_code == UnknownProducerId.code:
                 # librdkafka would keep a retriable batch, and its commit would wait for it instead of failing.
                 ack.error_code = UnknownProducerId.code

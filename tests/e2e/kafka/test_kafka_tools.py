@@ -38,6 +38,10 @@ def test_topics_records_settings_and_groups(cluster: SyncCluster) -> None:
     groups = "consumer.group.ConsumerGroupCommand"
     described = tools.run(groups, "--describe", "--group", group).split()
     assert described[described.index(topic) :][:4] == [topic, "0", "3", "3"]
+    formatter = "--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"
+    reading = "--topic", "__consumer_offsets", "--from-beginning", "--timeout-ms", "10000"
+    commits = tools.run("consumer.ConsoleConsumer", *reading, *formatter)
+    assert f'"topic":"{topic}","partition":0}}}},"value":{{"version":3,"data":{{"offset":3,' in commits
     tools.run(groups, "--reset-offsets", "--to-earliest", "--execute", "--group", group, *of_topic)
     described = tools.run(groups, "--describe", "--group", group).split()
     assert described[described.index(topic) :][:5] == [topic, "0", "0", "3", "3"]

@@ -4,7 +4,7 @@ import pytest
 from support.core.classic_bench import DELAY_MS, ClassicBench, subscription
 from support.core.group_bench import Bench
 
-from logcluster.api.kafka.errors import coordinator_error_code, membership_error_code
+from logcluster.api.kafka.errors import JOIN_GROUP_CODES, coordinator_error_code
 from logcluster.core.coordinators.groups.requests import Subscription
 from logcluster.core.coordinators.groups.share_groups import ShareGroups, ShareHeartbeat
 from logcluster.core.rights.pools import Pool
@@ -84,6 +84,6 @@ def test_members_of_share_groups_count_until_they_expire():
     assert pool.used_bytes == 0
 
 
-@pytest.mark.parametrize("code_of", [coordinator_error_code, membership_error_code])
+@pytest.mark.parametrize("code_of", [coordinator_error_code, JOIN_GROUP_CODES])
 def test_kafka_clients_are_told_to_retry(code_of):
     assert code_of(LimitExceeded()) == CoordinatorLoadInProgress.code

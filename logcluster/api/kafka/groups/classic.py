@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.errors import membership_error_code
+from logcluster.api.kafka.errors import CLASSIC_MEMBER_CODES, JOIN_GROUP_CODES
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.core.coordinators.groups.classic_requests import (
@@ -19,10 +19,10 @@ from logcluster.core.coordinators.groups.classic_requests import (
 from logcluster.model.caller import Caller
 from logcluster.model.errors import CoordinatorLoadInProgress, LogClusterError, MemberIdRequired
 
-JOIN_GROUP: Final = MessageApi("JoinGroup", (0, 9), code_of=membership_error_code)
-SYNC_GROUP: Final = MessageApi("SyncGroup", (0, 5), code_of=membership_error_code)
-HEARTBEAT: Final = MessageApi("Heartbeat", (0, 4), code_of=membership_error_code)
-LEAVE_GROUP: Final = MessageApi("LeaveGroup", (0, 5), code_of=membership_error_code)
+JOIN_GROUP: Final = MessageApi("JoinGroup", (0, 9))
+SYNC_GROUP: Final = MessageApi("SyncGroup", (0, 5), code_of=CLASSIC_MEMBER_CODES)
+HEARTBEAT: Final = MessageApi("Heartbeat", (0, 4), code_of=CLASSIC_MEMBER_CODES)
+LEAVE_GROUP: Final = MessageApi("LeaveGroup", (0, 5), code_of=CLASSIC_MEMBER_CODES)
 KNOWS_MEMBER_ID_REQUIRED: Final = 4
 """First version of JoinGroup whose senders join again with the member id that they are told."""
 KNOWS_NO_PROTOCOL: Final = 7
@@ -74,7 +74,7 @@ class ClassicGroupRequests:
             member_id = error.facts["member_id"] if isinstance(error, MemberIdRequired) else request.member_id
             no_protocol = None if version >= KNOWS_NO_PROTOCOL else ""
             return response(
-                error_code=membership_error_code(error),
+                error_code=JOIN_GROUP_CODES(error, version),
                 member_id=member_id,
                 protocol_name=no_protocol,
                 leader="",
@@ -109,7 +109,7 @@ class ClassicGroupRequests:
         try:
             result = await self._groups.sync(caller, asked, timeout_ms=REQUEST_TIMEOUT_MS)
         except LogClusterError as error:
-            return SYNC_GROUP.response(error_code=membership_error_code(error), assignment=b"")
+            return SYNC_GROUP.response(error_code=CLASSIC_MEMBER_CODES(error), assignment=b"")
         return SYNC_GROUP.response(
             protocol_type=result.protocol_type, protocol_name=result.protocol, assignment=result.assignment
         )
@@ -138,7 +138,7 @@ class ClassicGroupRequests:
             members = [LeavingMember(member_id=request.member_id)]
         asked = LeaveGroup(group=request.group_id, members=tuple(members))
         result = await self._groups.leave(caller, asked, timeout_ms=REQUEST_TIMEOUT_MS)
-        codes = [0 if error is None else membership_error_code(error) for error in result.errors]
+        codes = [CLASSIC_MEMBER_CODES(error) for error in result.errors]
         if request.version < LEAVES_TOGETHER:
             return response(error_code=codes[0])
         return response(

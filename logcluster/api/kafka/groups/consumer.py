@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from logcluster.api.kafka.authorized_operations import NOT_ASKED, bits
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
-from logcluster.api.kafka.errors import coordinator_error_code
+from logcluster.api.kafka.errors import GROUP_HEARTBEAT_CODES, coordinator_error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Presence, Request, Served
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.core.coordinators.groups.requests import (
@@ -102,7 +102,7 @@ class ConsumerGroupRequests:
             beat = self._heartbeat(message, member_id, owned, said.version, request.caller)
             result = await self._groups.heartbeat(request.caller, beat, timeout_ms=REQUEST_TIMEOUT_MS)
         except LogClusterError as error:
-            return response(error_code=coordinator_error_code(error), error_message=error.message)
+            return response(error_code=GROUP_HEARTBEAT_CODES(error), error_message=error.message)
         if result.member_epoch > JOIN_EPOCH:
             members[key] = _Said(result.assignment_version, owned)
             if request.presence is not None:

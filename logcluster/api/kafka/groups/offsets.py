@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
-from logcluster.api.kafka.errors import coordinator_error_code, membership_error_code
+from logcluster.api.kafka.errors import OFFSET_COMMIT_CODES, OFFSET_FETCH_CODES, coordinator_error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.core.coordinators.groups.requests import (
@@ -26,13 +26,8 @@ from logcluster.core.coordinators.groups.requests import (
 )
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
-    FencedMemberEpoch,
     LogClusterError,
-    NonEmptyGroup,
     NotCoordinator,
-    PartitionNotAssigned,
-    StaleMemberEpoch,
-    UnknownMemberId,
     UnstableOffsetCommit,
 )
 from logcluster.model.ids import TopicId
@@ -46,12 +41,6 @@ ERROR_OF_PARTITIONS_UNTIL: Final = 3
 1, but aiokafka, which uses version 3, ignores the group's error and would apply its reset policy."""
 MANY_GROUPS_FROM: Final = 8
 UNKNOWN: Final = -1
-_LIKE: Final[dict[type[LogClusterError], int]] = {
-    NonEmptyGroup: UnknownMemberId.code,
-    FencedMemberEpoch: StaleMemberEpoch.code,
-    PartitionNotAssigned: StaleMemberEpoch.code,
-}
-"""What Kafka's coordinator says to who commits or reads, and may not."""
 
 
 class GroupOffsetRequests:
@@ -89,7 +78,8 @@ class GroupOffsetRequests:
                     topic_id=topic.topic_id,
                     partitions=[
                         part.OffsetCommitResponsePartition(
-                            partition_index=partition.partition_index, error_code=offset_error_code(next(errors))
+                            partition_index=partition.partition_index,
+                            error_code=OFFSET_COMMIT_CODES(next(errors), request.version),
                         )
                         for partition in topic.partitions
                     ],
@@ -110,9 +100,11 @@ class GroupOffsetRequests:
         try:
             found = await self._fetch(request, request, caller)
         except LogClusterError as error:
-            code = offset_error_code(error)
+            code = OFFSET_FETCH_CODES(error, request.version)
             found = _after_error(request, request, error)
-        return response(error_code=code, topics=_by_topic(found, part, part.OffsetFetchResponsePartition))
+        return response(
+            error_code=code, topics=_by_topic(found, request.version, part, part.OffsetFetchResponsePartition)
+        )
 
     async def _of_group(self, request: Any, asked: Any, caller: Caller) -> Any:
         group = OFFSET_FETCH.response.OffsetFetchResponseGroup
@@ -122,9 +114,9 @@ class GroupOffsetRequests:
             check_count(len(request.groups), GROUPS_PER_REQUEST_MAX, "groups")
             found = await self._fetch(request, asked, caller)
         except LogClusterError as error:
-            code = offset_error_code(error)
+            code = OFFSET_FETCH_CODES(error, request.version)
             found = _after_error(request, asked, error)
-        topics = _by_topic(found, part, part.OffsetFetchResponsePartitions)
+        topics = _by_topic(found, request.version, part, part.OffsetFetchResponsePartitions)
         return group(group_id=asked.group_id, error_code=code, topics=topics)
 
     async def _fetch(self, request: Any, asked: Any, caller: Caller) -> Iterable[FetchedOffset]:
@@ -175,13 +167,6 @@ class GroupOffsetRequests:
         )
 
 
-def offset_error_code(error: LogClusterError | None) -> int:
-    """Kafka's number for what a group's coordinator says about offsets."""
-    if error is None:
-        return 0
-    return _LIKE.get(type(error)) or membership_error_code(error)
-
-
 def _after_error(request: Any, asked: Any, error: LogClusterError) -> list[FetchedOffset]:
     """The partitions that accompany a group's error in an OffsetFetch response.
 
@@ -189,7 +174,7 @@ def _after_error(request: Any, asked: Any, error: LogClusterError) -> list[Fetch
     It does for unstable offsets, so clients that ask for stable offsets receive both errors.
     """
     if request.version > ERROR_OF_PARTITIONS_UNTIL:
-        if not request.require_stable or offset_error_code(error) != NotCoordinator.code:
+        if not request.require_stable or OFFSET_FETCH_CODES(error, request.version) != NotCoordinator.code:
             return []
         error = UnstableOffsetCommit()
     return [
@@ -255,7 +240,7 @@ def _wanted(topics: Iterable[Any]) -> Iterable[tuple[str, TopicId | None, int]]:
             yield topic.name or "", topic_id, partition
 
 
-def _by_topic(found: Iterable[FetchedOffset], topic_class: Any, partition_class: Any) -> list[Any]:
+def _by_topic(found: Iterable[FetchedOffset], version: int, topic_class: Any, partition_class: Any) -> list[Any]:
     """The offsets as answers have them; without a commit: offset -1 and no error."""
     topics: dict[tuple[str, TopicId | None], Any] = {}
     for item in found:
@@ -272,7 +257,7 @@ def _by_topic(found: Iterable[FetchedOffset], topic_class: Any, partition_class:
                 committed_offset=UNKNOWN if value is None else value.offset,
                 committed_leader_epoch=UNKNOWN if epoch is None else epoch,
                 metadata="" if value is None else value.metadata,
-                error_code=offset_error_code(item.error),
+                error_code=OFFSET_FETCH_CODES(item.error, version),
             )
         )
     return list(topics.values())

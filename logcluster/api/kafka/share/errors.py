@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.api.kafka.errors import error_code
+from logcluster.api.kafka.errors import error_code, is_temporary
 from logcluster.model import errors
 from logcluster.model.errors import LimitExceeded, LogClusterError
 
@@ -29,8 +29,8 @@ def session_error_code(error: LogClusterError) -> int:
 
 def fetch_error_code(error: LogClusterError) -> int:
     """The code for a partition that cannot be fetched. `poll` throws on any code that it does not expect."""
-    code, is_temporary = error_code(error), error.retriable or isinstance(error, LimitExceeded)
-    return errors.NotLeaderOrFollower.code if is_temporary and code not in _RETRIED_IN_FETCH else code
+    code = error_code(error)
+    return errors.NotLeaderOrFollower.code if is_temporary(error) and code not in _RETRIED_IN_FETCH else code
 
 
 def acknowledge_error_code(error: LogClusterError) -> int:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from logcluster.api.kafka.authorized_operations import NOT_ASKED
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
-from logcluster.api.kafka.errors import coordinator_error_code, error_code
+from logcluster.api.kafka.errors import GROUP_HEARTBEAT_CODES, coordinator_error_code, error_code
 from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
 from logcluster.broker.queues.all_queues import QueuedPartition
 from logcluster.broker.requests.groups import check_count
@@ -18,7 +18,7 @@ from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed
 from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import GROUPS_PER_REQUEST_MAX
 
-SHARE_GROUP_HEARTBEAT: Final = MessageApi("ShareGroupHeartbeat", (1, 1), code_of=coordinator_error_code)
+SHARE_GROUP_HEARTBEAT: Final = MessageApi("ShareGroupHeartbeat", (1, 1), code_of=GROUP_HEARTBEAT_CODES)
 SHARE_GROUP_DESCRIBE: Final = MessageApi("ShareGroupDescribe", (1, 1))
 DESCRIBE_SHARE_GROUP_OFFSETS: Final = MessageApi("DescribeShareGroupOffsets", (0, 1))
 NO_TOPIC_ID: Final = bytes(16)

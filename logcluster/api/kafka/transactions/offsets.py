@@ -7,18 +7,16 @@ from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.groups.offsets import commit_each, committer_id, offset_error_code
+from logcluster.api.kafka.errors import TXN_OFFSET_COMMIT_CODES
+from logcluster.api.kafka.groups.offsets import commit_each, committer_id
 from logcluster.api.kafka.requests import Served
 from logcluster.broker.requests.groups import GroupRequests
 from logcluster.core.coordinators.groups.requests import NO_MEMBER_EPOCH, CommitItem, CommitOffsets
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
-    CoordinatorLoadInProgress,
-    InvalidProducerEpoch,
+    InvalidTransactionState,
     LogClusterError,
-    ProducerFenced,
     TransactionAborted,
-    UnstableOffsetCommit,
 )
 from logcluster.model.transactions import TransactionIdentity
 
@@ -95,9 +93,6 @@ def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
 
 
 def _code(error: LogClusterError | None, version: int) -> int:
-    """What a client of this version is told."""
-    if isinstance(error, UnstableOffsetCommit):
-        return CoordinatorLoadInProgress.code  # clients know no other number that has them ask again here
-    if isinstance(error, ProducerFenced) or (isinstance(error, TransactionAborted) and version < WITH_ABORTED):
-        return InvalidProducerEpoch.code
-    return offset_error_code(error)
+    if isinstance(error, InvalidTransactionState) and version >= WITH_ABORTED:
+        return TransactionAborted.code  # the group was not added; the producer can abort and continue
+    return TXN_OFFSET_COMMIT_CODES(error, version)

@@ -9,51 +9,42 @@ docs/adr/0018.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.errors import coordinator_error_code
-from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
+from logcluster.api.kafka.errors import (
+    ADD_OFFSETS_CODES,
+    ADD_PARTITIONS_CODES,
+    END_TXN_CODES,
+    INIT_TRANSACTIONS_CODES,
+    PRODUCER_ID_CODES,
+)
+from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Presence, Request, Served
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import InitTransactions
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
-    InvalidProducerEpoch,
+    CoordinatorNotAvailable,
+    InvalidTransactionState,
     InvalidTransactionTimeout,
     LogClusterError,
+    NotCoordinator,
     ProducerFenced,
-    TransactionAborted,
-    TransactionalIdNotFound,
 )
 from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import TransactionIdentity
 
-INIT_PRODUCER_ID: Final = MessageApi("InitProducerId", (0, 5))
+INIT_PRODUCER_ID: Final = MessageApi("InitProducerId", (0, 5), code_of=PRODUCER_ID_CODES)
 ADD_PARTITIONS: Final = MessageApi("AddPartitionsToTxn", (0, 3))
 """Versions above are only for brokers."""
 ADD_OFFSETS: Final = MessageApi("AddOffsetsToTxn", (0, 4))
 END_TXN: Final = MessageApi("EndTxn", (0, 5))
 WITH_NEXT_EPOCH: Final = 5
 """From this version of EndTxn on a producer is told the epoch of its next transaction."""
-INVALID_PRODUCER_ID_MAPPING: Final = 49
 OPERATION_NOT_ATTEMPTED: Final = 55
-
-
-class _Known(NamedTuple):
-    """The first version of an API in which clients understand each transaction error."""
-
-    fenced: int
-    aborted: int | None = None
-
-
-_KNOWN: Final = {
-    INIT_PRODUCER_ID.api.key: _Known(fenced=4, aborted=5),
-    ADD_PARTITIONS.api.key: _Known(fenced=2),
-    ADD_OFFSETS.api.key: _Known(fenced=2, aborted=4),
-    END_TXN.api.key: _Known(fenced=2, aborted=WITH_NEXT_EPOCH),
-}
 
 
 class KafkaTransactionRequests:
@@ -70,14 +61,16 @@ class KafkaTransactionRequests:
         self._transactions = transactions
         self._ids = ids
         self._new_instance_id = new_instance_id
+        self._refused: WeakKeyDictionary[Presence, int] = WeakKeyDictionary()
+        """The hash of the producer whose last request on a connection failed to add partitions or a group."""
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
         return (
             INIT_PRODUCER_ID.served(self.init_producer_id),
-            ADD_PARTITIONS.served(self.add_partitions),
-            ADD_OFFSETS.served(self.add_offsets),
-            END_TXN.served(self.end),
+            ADD_PARTITIONS.served_to(self.add_partitions),
+            ADD_OFFSETS.served_to(self.add_offsets),
+            END_TXN.served_to(self.end),
         )
 
     # -- producers -------------------------------------------------------------------------------------------------
@@ -93,7 +86,7 @@ class KafkaTransactionRequests:
         try:
             producer = await self._transactions.init(caller, self._init(request), timeout_ms=REQUEST_TIMEOUT_MS)
         except LogClusterError as error:
-            return response(error_code=_code(INIT_PRODUCER_ID, request.version, error))
+            return response(error_code=INIT_TRANSACTIONS_CODES(error, request.version))
         return response(producer_id=producer.producer_id, producer_epoch=producer.producer_epoch)
 
     def _init(self, request: Any) -> InitTransactions:
@@ -110,7 +103,7 @@ class KafkaTransactionRequests:
 
     # -- participants ----------------------------------------------------------------------------------------------
 
-    async def add_partitions(self, request: Any, caller: Caller) -> Any:
+    async def add_partitions(self, request: Any, origin: Request) -> Any:
         """Make partitions part of a transaction: all of them, or none."""
         response = ADD_PARTITIONS.response
         result = response.AddPartitionsToTxnTopicResult
@@ -125,11 +118,14 @@ class KafkaTransactionRequests:
         ]
         codes: dict[tuple[str, int], int] = {}
         try:
-            refused = await self._transactions.add_partitions(caller, transaction, named, timeout_ms=REQUEST_TIMEOUT_MS)
-            codes = {key: coordinator_error_code(error) for key, error in refused.items()}
+            refused = await self._transactions.add_partitions(
+                origin.caller, transaction, named, timeout_ms=REQUEST_TIMEOUT_MS
+            )
+            codes = {key: ADD_PARTITIONS_CODES(error, request.version) for key, error in refused.items()}
             others = OPERATION_NOT_ATTEMPTED if refused else 0
         except LogClusterError as error:
-            others = _code(ADD_PARTITIONS, request.version, error)
+            others = ADD_PARTITIONS_CODES(error, request.version)
+        self._note_addition(origin, transaction, others)
         return response(
             results_by_topic_v3_and_below=[
                 result(
@@ -143,26 +139,39 @@ class KafkaTransactionRequests:
             ]
         )
 
-    async def add_offsets(self, request: Any, caller: Caller) -> Any:
+    async def add_offsets(self, request: Any, origin: Request) -> Any:
         """Make a group part of a transaction."""
         response = ADD_OFFSETS.response
         transaction = TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch)
+        code = 0
         try:
-            await self._transactions.add_group(caller, transaction, request.group_id, timeout_ms=REQUEST_TIMEOUT_MS)
+            await self._transactions.add_group(
+                origin.caller, transaction, request.group_id, timeout_ms=REQUEST_TIMEOUT_MS
+            )
         except LogClusterError as error:
-            return response(error_code=_code(ADD_OFFSETS, request.version, error))
-        return response(error_code=0)
+            code = ADD_OFFSETS_CODES(error, request.version)
+        self._note_addition(origin, transaction, code)
+        return response(error_code=code)
+
+    def _note_addition(self, origin: Request, transaction: TransactionIdentity, code: int) -> None:
+        if origin.presence is None:
+            return
+        if code in (0, CoordinatorNotAvailable.code, NotCoordinator.code):
+            self._refused.pop(origin.presence, None)  # the transaction may start, here or on another connection
+        else:
+            self._refused[origin.presence] = hash(transaction)
 
     # -- ends ------------------------------------------------------------------------------------------------------
 
-    async def end(self, request: Any, caller: Caller) -> Any:
+    async def end(self, request: Any, origin: Request) -> Any:
         """Commit or abort. Older versions cannot be told of another epoch: their producer goes on with the same one."""
         response = END_TXN.response
         transaction = TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch)
         keeps_epoch = request.version < WITH_NEXT_EPOCH
+        was_refused = origin.presence is not None and self._refused.pop(origin.presence, None) == hash(transaction)
         try:
             following = await self._transactions.end(
-                caller,
+                origin.caller,
                 transaction,
                 "commit" if request.committed else "abort",
                 keeps_epoch=keeps_epoch,
@@ -171,17 +180,9 @@ class KafkaTransactionRequests:
             if keeps_epoch and not following.is_of(ProducerKey(request.producer_id, request.producer_epoch)):
                 raise ProducerFenced("the coordinator aborted the transaction and bumped the producer epoch")
         except LogClusterError as error:
-            return response(error_code=_code(END_TXN, request.version, error))
+            if was_refused and keeps_epoch and not request.committed and isinstance(error, InvalidTransactionState):
+                # librdkafka aborts a transaction that never started. The coordinator takes that for an attempt to abort
+                # the previous, committed one, and its error would be fatal.
+                return response(error_code=0)
+            return response(error_code=END_TXN_CODES(error, request.version))
         return response(error_code=0, producer_id=following.producer_id, producer_epoch=following.producer_epoch)
-
-
-def _code(api: MessageApi, version: int, error: LogClusterError) -> int:
-    """What a client of this version is told: clients take numbers that they do not know for final."""
-    known = _KNOWN[api.api.key]
-    if isinstance(error, TransactionalIdNotFound):
-        return INVALID_PRODUCER_ID_MAPPING
-    if isinstance(error, TransactionAborted) and (known.aborted is None or version < known.aborted):
-        error = ProducerFenced("the producer epoch is no longer current")
-    if isinstance(error, ProducerFenced) and version < known.fenced:
-        return InvalidProducerEpoch.code
-    return coordinator_error_code(error)

@@ -520,7 +520,9 @@ def _current_to_join(entity: TransactionalId, producer: ProducerKey) -> IdValue:
         TransactionAborted: the id was forgotten, because nobody used it; its producer can begin again.
     """
     if entity.value is None:
-        raise TransactionAborted(f"transactional id {entity.name!r} has expired because it was not used")
+        raise TransactionAborted(
+            f"transactional id {entity.name!r} has expired because it was not used", expired_id=entity.name
+        )
     return _current(entity, producer)
 
 

@@ -208,4 +208,4 @@ async def test_a_member_stays_while_its_group_is_loaded() -> None:
         GroupRequests(cast(Any, _Failing(CoordinatorLoadInProgress())), access=Access())
     ).served()
     codes = [(await ask(api, served, 3, group_id="g")).error_code for api in (JOIN_GROUP, SYNC_GROUP, HEARTBEAT)]
-    assert codes == [CoordinatorLoadInProgress.code, CoordinatorLoadInProgress.code, 0]
+    assert codes == [CoordinatorLoadInProgress.code, NotCoordinator.code, 0]

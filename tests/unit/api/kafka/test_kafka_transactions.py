@@ -6,17 +6,16 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from kafka_messages import ask
+from kafka_messages import Connection, ask
 
 from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.errors import produce_error_code
+from logcluster.api.kafka.errors import INVALID_PRODUCER_ID_MAPPING, produce_error_code
 from logcluster.api.kafka.transactions.offsets import TXN_OFFSET_COMMIT, TransactionalOffsetRequests
 from logcluster.api.kafka.transactions.producers import (
     ADD_OFFSETS,
     ADD_PARTITIONS,
     END_TXN,
     INIT_PRODUCER_ID,
-    INVALID_PRODUCER_ID_MAPPING,
     OPERATION_NOT_ATTEMPTED,
     KafkaTransactionRequests,
 )
@@ -26,24 +25,31 @@ from logcluster.broker.requests.groups import GroupRequests
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.transactions import TransactionRequests
 from logcluster.core.coordinators.groups.requests import CommitOffsets, CommitResult
+from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.core.coordinators.transactions.records import ProducerKey
-from logcluster.core.coordinators.transactions.requests import InitTransactions
+from logcluster.core.coordinators.transactions.requests import InitTransactions, TransactionSettings
+from logcluster.core.coordinators.transactions.transactional_id import TransactionalId
 from logcluster.model.errors import (
     ConcurrentTransactions,
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
     Disconnected,
+    FencedMemberEpoch,
+    IllegalGeneration,
     InvalidProducerEpoch,
     InvalidTransactionState,
     InvalidTransactionTimeout,
+    LimitExceeded,
     LogClusterError,
     NotController,
     NotCoordinator,
     NotEnoughReplicas,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
+    PartitionNotAssigned,
     ProducerFenced,
     RequestTimedOut,
+    StaleMemberEpoch,
     TransactionAborted,
     TransactionalIdNotFound,
     UnknownTopicOrPartition,
@@ -149,7 +155,7 @@ async def test_every_idempotent_producer_gets_an_id_of_its_own(scene: Scene, ver
 async def test_a_controller_that_gives_no_ids_is_reported_to_the_client(scene: Scene) -> None:
     scene.controller.refuses = True
     answer = await scene.ask(INIT_PRODUCER_ID, 4, transactional_id=None, transaction_timeout_ms=1)
-    assert (answer.error_code, answer.producer_id) == (NotController.code, -1)
+    assert (answer.error_code, answer.producer_id) == (CoordinatorLoadInProgress.code, -1)
 
 
 async def test_a_producer_is_a_new_instance_unless_it_says_which_epoch_it_had(scene: Scene) -> None:
@@ -167,11 +173,14 @@ async def test_a_producer_is_a_new_instance_unless_it_says_which_epoch_it_had(sc
 # -- participants --------------------------------------------------------------------------------------------------
 
 
-async def add(scene: Scene, version: int, *partitions: int, topic: str = "orders") -> list[int]:
+async def add(
+    scene: Scene, version: int, *partitions: int, topic: str = "orders", connection: Connection | None = None
+) -> list[int]:
     part = ADD_PARTITIONS.request.AddPartitionsToTxnTopic
     answer = await scene.ask(
         ADD_PARTITIONS,
         version,
+        connection=connection,
         v3_and_below_transactional_id="shop",
         v3_and_below_producer_id=7,
         v3_and_below_producer_epoch=3,
@@ -250,6 +259,38 @@ async def test_an_older_producer_whose_epoch_is_used_up_is_stopped(scene: Scene)
     assert (await scene.ask(END_TXN, 4, committed=False, **SHOP)).error_code == ProducerFenced.code
 
 
+@pytest.mark.parametrize(
+    ("additions", "commits", "succeeds"),
+    [
+        ([LimitExceeded()], False, True),
+        ([LimitExceeded()], True, False),
+        ([LimitExceeded(), None], False, False),
+        ([LimitExceeded(), NotCoordinator()], False, False),
+        ([], False, False),
+    ],
+)
+async def test_an_abort_after_a_commit_succeeds_only_if_a_new_transaction_was_refused(
+    scene, additions, commits, succeeds
+):
+    connection = Connection()
+    for refusal in additions:
+        scene.host.refusal = refusal
+        await add(scene, 0, 0, connection=connection)
+    scene.host.refusal = InvalidTransactionState()
+    if commits:
+        assert (await scene.ask(END_TXN, 1, connection=connection, committed=True, **SHOP)).error_code
+    response = await scene.ask(END_TXN, 1, connection=connection, committed=False, **SHOP)
+    assert response.error_code == (0 if succeeds else InvalidTransactionState.code)
+
+
+async def test_a_producer_whose_id_has_expired_is_not_fenced(scene):
+    with pytest.raises(TransactionAborted) as raised:
+        TransactionCoordinator(TransactionSettings()).add(TransactionalId("shop"), IDENTITY, (), ["g"], (), 0, 0)
+    scene.host.refusal = raised.value
+    assert await add(scene, 3, 0) == [INVALID_PRODUCER_ID_MAPPING]
+    assert (await scene.ask(ADD_OFFSETS, 4, group_id="g", **SHOP)).error_code == INVALID_PRODUCER_ID_MAPPING
+
+
 # -- errors --------------------------------------------------------------------------------------------------------
 
 
@@ -279,6 +320,10 @@ async def test_clients_are_told_what_they_know(scene: Scene, error: LogClusterEr
     ("error", "version", "code"),
     [
         (UnstableOffsetCommit(), 3, CoordinatorLoadInProgress.code),
+        (PartitionNotAssigned(), 5, IllegalGeneration.code),
+        (StaleMemberEpoch(), 3, IllegalGeneration.code),
+        (FencedMemberEpoch(), 4, IllegalGeneration.code),
+        (InvalidTransactionState(), 4, TransactionAborted.code),
         (ProducerFenced(), 3, InvalidProducerEpoch.code),
         (TransactionAborted(), 3, InvalidProducerEpoch.code),
         (TransactionAborted(), 4, TransactionAborted.code),
