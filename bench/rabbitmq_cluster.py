@@ -1,4 +1,4 @@
-"""A RabbitMQ cluster on loopback, for the benchmarks that compare with it."""
+"""A RabbitMQ cluster on loopback, for the benchmarks and tests that compare with it."""
 
 from __future__ import annotations
 
@@ -80,16 +80,23 @@ def wait_for_port(process: subprocess.Popen[bytes], port: int) -> None:
 
 @contextmanager
 def rabbitmq(
-    prefix: Path, folder: Path, *, mqtt: bool = False, streams: bool = False
+    prefix: Path,
+    folder: Path,
+    *,
+    node_count: int = RABBITMQ_NODES,
+    mqtt: bool = False,
+    streams: bool = False,
+    plugins: Sequence[str] = (),
+    settings: str = "",
 ) -> Iterator[tuple[list[str], list[int]]]:
-    """Three clustered nodes with a port mapper of their own; yields their AMQP or MQTT URLs, and their pids.
+    """Up to three clustered nodes with a port mapper of their own; yields their AMQP or MQTT URLs, and their pids.
 
-    With `streams`, the three URLs of the stream protocol follow the others.
+    With `streams`, the URLs of the stream protocol follow the others.
     """
     epmd_port, *ports = free_ports(13)
-    served = ports[6:9] if mqtt else ports[:RABBITMQ_NODES]
-    stream_ports = ports[9:] if streams else []
-    names = [f"bench{number}@localhost" for number in range(RABBITMQ_NODES)]
+    served = (ports[6:] if mqtt else ports)[:node_count]
+    stream_ports = ports[9:][:node_count] if streams else []
+    names = [f"bench{number}@localhost" for number in range(node_count)]
     common = {
         "PATH": f"{prefix}/bin:/usr/bin:/bin",
         "HOME": str(folder),
@@ -104,7 +111,7 @@ def rabbitmq(
     cookie = folder / ".erlang.cookie"
     cookie.write_text(os.urandom(16).hex())
     cookie.chmod(0o400)
-    plugins = ["rabbitmq_mqtt"] * mqtt + ["rabbitmq_stream"] * streams
+    plugins = list(plugins) + ["rabbitmq_mqtt"] * mqtt + ["rabbitmq_stream"] * streams
     (folder / "plugins").write_text(f"[{','.join(plugins)}].")
     if streams:
         # Stream replicas would listen on all interfaces, and are reached by the machine's name.
@@ -123,6 +130,7 @@ def rabbitmq(
                 + "".join(f"cluster_formation.classic_config.nodes.{at} = {one}\n" for at, one in enumerate(names, 1))
                 + (f"mqtt.listeners.tcp.1 = 127.0.0.1:{served[number]}\n{MQTT_SETTINGS}" if mqtt else "")
                 + (STREAM_SETTINGS.format(stream_ports[number]) if streams else "")
+                + settings
             )
             own = {
                 "RABBITMQ_NODENAME": name,

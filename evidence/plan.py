@@ -60,6 +60,7 @@ UVLOOP: Final = "env LOGCLUSTER_NODE_EVENT_LOOP=uvloop"
 JUNIT: Final = f"--junitxml={SCRATCH}/{readers.JUNIT_FILE}"
 BUILD: Final = Step(["scripts/compiled"], skip_status=3, needs="a C compiler")
 BUILD_TESTS: Final = "tests/e2e/test_compiled_build.py"
+AGAINST_RABBITMQ: Final = "tests/differential/test_against_rabbitmq.py"
 NOT_LONG: Final = ("-m", "not long")
 
 
@@ -148,7 +149,8 @@ def _compiled(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
 
 
 def _suites(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:
-    yield _pytest("differential", 8, *files["differential"])
+    yield _pytest("differential", 8, *(file for file in files["differential"] if file != AGAINST_RABBITMQ))
+    yield _pytest("differential-rabbitmq", 3, AGAINST_RABBITMQ)
     for script in sorted((root / "scripts").glob("test-*")):
         group, command = script.name.removeprefix("test-"), f"scripts/{script.name}"
         if group == "kubelet":
