@@ -87,7 +87,11 @@ def _message(method, properties, body):
     for death in (properties.headers or {}).get("x-death", ()):
         death["time"] = type(death.get("time")).__name__
         death["routing-keys"] = set(death["routing-keys"])
-    return {**vars(method), **{key: value for key, value in vars(properties).items() if value is not None}, "body": body}
+    return {
+        **vars(method),
+        **{key: value for key, value in vars(properties).items() if value is not None},
+        "body": body,
+    }
 
 
 def _differences(expected, actual, ignored, path=""):
@@ -96,7 +100,9 @@ def _differences(expected, actual, ignored, path=""):
     if isinstance(expected, dict) and isinstance(actual, dict):
         for key in expected | actual:
             if key not in ignored:
-                yield from _differences(expected.get(key, "nothing"), actual.get(key, "nothing"), ignored, f"{path}/{key}")
+                yield from _differences(
+                    expected.get(key, "nothing"), actual.get(key, "nothing"), ignored, f"{path}/{key}"
+                )
     elif expected != actual:
         yield f"{path}: RabbitMQ {expected!r}, logcluster {actual!r}"
 

@@ -67,7 +67,10 @@ def declarations(pair, rng):
     for _ in range(120):
         queue = rng.choice(("q0", "q1") * 6 + ("", "amq.q", "é /%"))
         exchange, other = rng.choices(("e0", "e1") * 5 + ("", "amq.direct", "amq.e", "é /%"), k=2)
-        binding = {"routing_key": rng.choice(("a", "")), "arguments": some(rng, {"k": (1, 2), "x-match": ("any", 1)}, 0.1)}
+        binding = {
+            "routing_key": rng.choice(("a", "")),
+            "arguments": some(rng, {"k": (1, 2), "x-match": ("any", 1)}, 0.1),
+        }
         match rng.randrange(14):
             case 0 | 1 | 2 if queue:
                 kind = rng.choice(kinds[queue])
@@ -85,7 +88,9 @@ def declarations(pair, rng):
                 method = rng.choice(("queue_bind", "queue_bind", "queue_unbind"))
                 pair.call(method, queue=queue, exchange=exchange, **binding)
             case 8:
-                pair.call(rng.choice(("exchange_bind", "exchange_unbind")), source=exchange, destination=other, **binding)
+                pair.call(
+                    rng.choice(("exchange_bind", "exchange_unbind")), source=exchange, destination=other, **binding
+                )
             case 9:
                 pair.call("exchange_delete", exchange=exchange, if_unused=rng.random() < 0.5)
             case 10:
@@ -138,7 +143,9 @@ def deliveries(pair, rng):
         "x-max-length-bytes": (8, 20),
         "x-single-active-consumer": (True,),
     }
-    choices |= {"x-delivery-limit": (0, 1, 2)} if kind == "quorum" else {"x-max-priority": (1, 5), "x-overflow": OVERFLOWS}
+    choices |= (
+        {"x-delivery-limit": (0, 1, 2)} if kind == "quorum" else {"x-max-priority": (1, 5), "x-overflow": OVERFLOWS}
+    )
     arguments = some(rng, choices)
     is_limited = "x-max-length" in arguments or "x-max-length-bytes" in arguments
     if is_limited and kind == "classic":

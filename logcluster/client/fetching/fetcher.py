@@ -18,13 +18,13 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any
 
-from logcluster.client.connections import SILENCE_MS, call_patiently
 from logcluster.client.context import Context
 from logcluster.client.fetching.chunk import Chunk, placed
 from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.read_replicas import ReadReplicas
 from logcluster.client.fetching.stalls import ACCESS_ERRORS, RETRY_MS, Stalls
 from logcluster.client.fetching.subscription import UNTIL_SEEK_MS, PartitionState, Subscription
+from logcluster.client.long_polls import long_poll
 from logcluster.client.metadata_cache import Leader
 from logcluster.client.offsets import isolation_to_wire, look_up_each
 from logcluster.client.records import Timestamp, normalize_point
@@ -52,7 +52,6 @@ logger = logging.getLogger("logcluster.client")
 
 FETCHES_PER_BROKER_MAX = 3
 """More than one only for partitions that began to want data later than others, which wait already."""
-OVERRUN_MS_MAX = 150_000
 WAIT_BESIDE_OTHERS_MS_MAX = 500
 OUT_OF_RANGE_HINT = 'create the consumer with `on_out_of_range="earliest"` or `"latest"`, or call `seek`'
 
@@ -112,8 +111,6 @@ class Fetcher:
         self._loop = asyncio.get_running_loop()
         self._chunks: deque[Chunk] = deque()
         self._buffered_size_bytes = 0
-        self._overrun_ms: dict[int, int] = {}
-        """How much longer than its wait the last fetch from each broker took. On a slow link, so will the next."""
         self._fetches: dict[int, dict[_Fetch, None]] = {}
         """On their way, by broker."""
         self._waiters: list[asyncio.Future[None]] = []
@@ -310,23 +307,23 @@ class Fetcher:
     async def _fetch(self, fetch: _Fetch) -> None:
         error: LogClusterError | None = None
         response = FetchAnswer([])
-        due_ms = self._clock.monotonic_ms() + fetch.request.max_wait_ms
         try:
             stubs = self._connections.stubs(fetch.broker_id)
             # Short at first, because a broker that fell silent may have been replaced; longer if it is only slow.
             attempts = max(state.attempts for state, _ in fetch.asked.values())
-            grace_ms = self._options.grace_ms << min(attempts, 4)
-            response = await call_patiently(
+            response = await long_poll(
+                self._context,
+                fetch.broker_id,
                 stubs.fetch,
                 fetch.request,
-                timeout_ms=fetch.request.max_wait_ms + max(grace_ms, 2 * self._overrun_ms.get(fetch.broker_id, 0)),
-                silence_ms_max=SILENCE_MS + grace_ms,
+                wait_ms=fetch.request.max_wait_ms,
+                grace_ms=self._options.grace_ms << min(attempts, 4),
+                is_leader=all(state.read_replica is None for state, _ in fetch.asked.values()),
             )
         except LogClusterError as raised:
             error = raised
         finally:
             self._ended_fetch(fetch)
-        self._overrun_ms[fetch.broker_id] = min(self._clock.monotonic_ms() - due_ms, OVERRUN_MS_MAX)
         if error is None:
             for state, _ in fetch.asked.values():
                 state.attempts = 0

@@ -15,8 +15,9 @@ from typing import Any, Final, Protocol
 
 from grpc.aio import AioRpcError
 
-from logcluster.client.connections import SILENCE_MS, call_patiently
+from logcluster.client.connections import SILENCE_MS
 from logcluster.client.context import Context
+from logcluster.client.long_polls import long_poll
 from logcluster.client.queue.delivery import Delivery, Owner
 from logcluster.client.queue.inbox import Inbox
 from logcluster.client.queue.leases import HeldRecords, Lease, Place, held_ranges
@@ -245,11 +246,13 @@ class Session:
             asked_ms = self._clock.monotonic_ms()
             # After an error, the first request does not wait, so that recovery is noticed on an idle queue too.
             request.max_wait_ms = 0 if is_stalled else options.max_wait_ms
-            response = await call_patiently(
+            response = await long_poll(
+                self._context,
+                self.broker_id,
                 stub.AcquireRecords,
                 request,
-                timeout_ms=options.max_wait_ms + GRACE_MS,
-                silence_ms_max=SILENCE_MS + GRACE_MS,
+                wait_ms=options.max_wait_ms,
+                grace_ms=GRACE_MS,
             )
             if is_stalled:
                 is_stalled = False

@@ -116,6 +116,7 @@ class FakeCluster:
     def __init__(self, brokers: int = 3) -> None:
         self.alive = dict.fromkeys(range(brokers), True)
         self.broker_epochs = dict.fromkeys(range(brokers), 1)
+        self.serves_grpc = False
         self.silent: set[int] = set()
         self.topics: dict[str, list[ModelPartition]] = {}
         self.topic_ids: dict[str, bytes] = {}
@@ -152,10 +153,12 @@ class FakeCluster:
         self.alive[broker_id] = True
         self.broker_epochs[broker_id] += 1
 
-    def client(self, **options: Any) -> Client:
+    def client(self, transport="lane", **options: Any) -> Client:
+        self.serves_grpc = transport == "grpc"
         return Client(
             [Endpoint("fake", 7070 + 10 * broker_id) for broker_id in self.alive],
             sources={"lane": FakeSource(self), "grpc": FakeSource(self)},  # type: ignore[dict-item]
+            transport=transport,
             options=ClientOptions(**options),
             generator=random.Random(1),
         )
@@ -164,7 +167,7 @@ class FakeCluster:
 
     async def call(self, endpoint: Endpoint, method: str, request: Any) -> Any:
         broker_id, rest = divmod(endpoint.port - 7070, 10)
-        if rest != 1 or not self.alive.get(broker_id, False):
+        if rest != (0 if self.serves_grpc else 1) or not self.alive.get(broker_id, False):
             raise not_sent(f"connection to {endpoint} refused")
         self.calls.append((broker_id, method))
         await self.before(broker_id, method, request)
@@ -185,7 +188,7 @@ class FakeCluster:
     async def stream(self, endpoint: Endpoint, method: str, request: Any) -> AsyncIterator[Any]:
         """As `call`, of a method that answers more than once; ends with the broker."""
         broker_id, rest = divmod(endpoint.port - 7070, 10)
-        if rest != 1 or not self.alive.get(broker_id, False):
+        if rest != (0 if self.serves_grpc else 1) or not self.alive.get(broker_id, False):
             raise not_sent(f"connection to {endpoint} refused")
         self.calls.append((broker_id, method))
         await self.before(broker_id, method, request)
