@@ -73,7 +73,7 @@ def campaign(root: Path, commit: str) -> list[Part]:
     soak = _step(f"python -m chaos soak --hours 2 --seed {seed} --json")
     return [
         Part("gate/small", [_step("scripts/test")], 15, read=readers.gate_results),
-        Part("gate/medium", [_step("scripts/test --medium")], 24, read=readers.gate_results),
+        Part("gate/medium", [_step("scripts/test --medium")], 21, read=readers.gate_results),
         *_tests(files),
         *(dataclasses.replace(part, steps=[BUILD, *part.steps]) for part in _compiled(root, files)),
         *_suites(root, files),

@@ -11,7 +11,15 @@ from typing import Final
 from evidence.part import Part
 from evidence.plan import campaign
 
-ALWAYS: Final = ("gate/*", "ablations/*", "compiled/build", "fuzz-short", "sim-combined/*", "lasting/*", "differential-rabbitmq")
+ALWAYS: Final = (
+    "gate/*",
+    "ablations/*",
+    "compiled/build",
+    "fuzz-short",
+    "sim-combined/*",
+    "lasting/*",
+    "differential-rabbitmq",
+)
 SHARES: Final = {
     "compiled/unit-*": 2,
     "compiled/cluster-*": 2,
