@@ -159,6 +159,22 @@ def test_the_printed_commands_grant_the_permissions_and_the_rest_is_hidden(tmp_p
         assert "create" in run(f"apply -f - --dry-run {billing}", typed=text, code=1).stderr
 
 
+def test_a_delayed_exchange_is_counted_exported_and_applied(cluster):
+    run("amqp exchange declare later --type x-delayed-message --arg x-delayed-type=x-consistent-hash")
+    with channel_of(cluster) as channel:
+        channel.basic_publish("later", "", b"", pika.BasicProperties(headers={"x-delay": 3_600_000}))
+    with pytest.raises(pika.exceptions.ChannelClosedByBroker), channel_of(cluster) as channel:
+        channel.queue_bind("later.amq.delayed", "amq.fanout")
+    text = run("apply --export").stdout
+    assert "amq.delayed" not in text + run("amqp export").stdout
+    for unchanged in (text, "{topics: {}, queues: {}}"):
+        assert "no changes" in run("apply -f - --prune", typed=unchanged).stdout
+    assert [row["delayed"] for row in facts("amqp exchange ls")] == [1]
+    run("apply -f - --prune", typed="amqp: {}")
+    run("apply -f -", typed=text)
+    assert [row["delayed"] for row in facts("amqp exchange ls")] == [0]
+
+
 def test_apply_declares_and_prunes(cluster):
     text = """
     topics: {}
