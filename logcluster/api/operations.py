@@ -91,6 +91,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ListDefinitions": Operation.CONNECT,
         "CreateVirtualHost": Operation.ALTER_CLUSTER,
         "DeleteVirtualHost": Operation.ALTER_CLUSTER,
+        "ChangePolicies": Operation.ALTER_CLUSTER,
         "ListConnections": Operation.DESCRIBE_CLUSTER,
         "CloseConnection": Operation.ALTER_CLUSTER,
         # These check the ACLs of each entry after the caller is admitted to its virtual host.

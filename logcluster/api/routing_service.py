@@ -10,6 +10,7 @@ from typing import Any, Final
 from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.routing_session import RoutingSession
+from logcluster.core.catalog.policies import POLICY_CHANGES_MAX
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestTimedOut, ReservedName
 from logcluster.model.printable import truncate_utf8
 from logcluster.model.routing.entries import resource_name
@@ -17,7 +18,13 @@ from logcluster.rpc.callers import caller_of
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import routing_pb2 as pb, routing_pb2_grpc
-from logcluster.wire.routing_entries import binding_from_proto, exchange_from_proto, queue_from_proto, queue_to_proto
+from logcluster.wire.routing_entries import (
+    binding_from_proto,
+    exchange_from_proto,
+    policy_from_proto,
+    queue_from_proto,
+    queue_to_proto,
+)
 from logcluster.wire.routing_messages import QUEUES_PER_COUNT_MAX, connection_to_proto, definition_pages
 from logcluster.wire.status import error_detail
 
@@ -144,6 +151,15 @@ class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
         session = await self._session(context, request.binding.virtual_host)
         await session.unbind(binding_from_proto(request.binding))
         return pb.UnbindResponse()
+
+    async def ChangePolicies(  # noqa: N802
+        self, request: pb.ChangePoliciesRequest, context: Context
+    ) -> pb.ChangePoliciesResponse:
+        if len(request.stored) + len(request.deleted) > POLICY_CHANGES_MAX:
+            raise InvalidRequest(f"a request can change at most {POLICY_CHANGES_MAX} policies")
+        stored, deleted = map(policy_from_proto, request.stored), map(policy_from_proto, request.deleted)
+        await self._requests.change_policies(caller_of(context), stored, deleted)
+        return pb.ChangePoliciesResponse()
 
     async def ListConnections(  # noqa: N802
         self, request: pb.ListConnectionsRequest, context: Context

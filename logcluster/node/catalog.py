@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from logcluster.api.catalog_service import CatalogServicer
 from logcluster.broker.catalog.client import CatalogClient
 from logcluster.broker.catalog.environment import CatalogEnvironment
@@ -15,6 +17,7 @@ from logcluster.broker.requests.admin.operation import AdminRequest, AdminResult
 from logcluster.core.catalog.records import CatalogCoordinator
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
@@ -27,7 +30,10 @@ class CatalogComponent(Component):
 
     Attributes:
         catalog: reads and changes the catalog.
+        count_letters: see `CatalogEnvironment`. The relay sets it.
     """
+
+    count_letters: Callable[[NamedQueue], Awaitable[int]]
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
@@ -45,6 +51,7 @@ class CatalogComponent(Component):
             failure_grace_ms=context.config.queues.failure_grace_ms,
             refuses_connections=self._refuses_connections,
             change_metadata=self._change_metadata,
+            count_letters=lambda queue: self.count_letters(queue),  # noqa: PLW0108
         )
         self._runtime = context.components.require(CoordinatorStore).runtime(CatalogCoordinator(), CatalogRecordCodec())
         self._host = CatalogHost(environment, self._runtime)

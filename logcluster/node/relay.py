@@ -18,6 +18,7 @@ from logcluster.broker.requests.route_rights import RouteRights
 from logcluster.core.amqp.delays import letter_of
 from logcluster.metrics.exposition import Sink
 from logcluster.model.ids import TopicId
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
@@ -80,6 +81,7 @@ class RelayComponent(Component):
         self.relay = BrokerRelay(environment, self.consuming)
         self.pending_sizes: list[Callable[[], int]] = []
         catalog.watch(self.relay)
+        context.components.require(CatalogComponent).count_letters = self._count_letters
         queues.host.route_with(self.relay.dead_letters)
 
         def creator_of(topic_id: TopicId) -> str:
@@ -87,6 +89,9 @@ class RelayComponent(Component):
             return "" if queue is None else catalog.creator_of(queue)
 
         queues.host.environment.creator_of = creator_of
+
+    async def _count_letters(self, queue: NamedQueue) -> int:
+        return (await self.relay.dependents(queue, checks_brokers=False)).letter_count
 
     def add_services(self, server: RpcServer) -> None:
         servicer = LightQueueServicer(self.relay.light_queues)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from logcluster.client.admin.routing import ConnectionListing, DefinitionListing, RoutingAdmin as _RoutingAdmin
 from logcluster.model.errors import LogClusterError
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, QueueCounts
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy, QueueCounts
 from logcluster.sync.blocking import Blocking
 
 
@@ -134,6 +134,37 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
             binding: The binding, with the routing key and the arguments that it was added with.
         """
         self._wait(self._target.unbind(binding))
+
+    def set_policy(self, policy: Policy) -> None:
+        """Create or replace a policy, and return when it is in effect. It needs `alter` on the cluster.
+
+        Args:
+            policy: The policy, such as `Policy(name="short", pattern="^jobs", definition={"max-length": 1000})`.
+
+        Raises:
+            PreconditionFailed: The pattern, a key or a value is invalid.
+            UnsupportedVersion: The cluster is below feature level 4.
+        """
+        self._wait(self._target.set_policy(policy))
+
+    def delete_policy(self, name: str, *, virtual_host: str = "/", is_operator: bool = False) -> None:
+        """Delete a policy. Its queues and exchanges get the next policy that matches them, if there is one.
+
+        Args:
+            name: The policy.
+            virtual_host: Its virtual host.
+            is_operator: Whether it is an operator policy.
+        """
+        self._wait(self._target.delete_policy(name, virtual_host=virtual_host, is_operator=is_operator))
+
+    def change_policies(self, policies: Iterable[Policy] = (), *, delete: Iterable[Policy] = ()) -> None:
+        """Set and delete up to 100 policies atomically, so that no queue gets another policy in between.
+
+        Args:
+            policies: The policies to create or replace.
+            delete: The policies to delete. Only their virtual host, name and `is_operator` matter.
+        """
+        self._wait(self._target.change_policies(policies, delete=delete))
 
     def connections(self) -> ConnectionListing:
         """Return the AMQP connections of all brokers. The result names each broker that did not respond."""

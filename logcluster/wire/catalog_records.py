@@ -17,7 +17,7 @@ from logcluster.core.catalog.records import (
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.model.errors import CorruptMessage, InvalidRequest
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
 from logcluster.wire import cloud_queues, routing_entries
 from logcluster.wire.gen.logcluster.internal.v1 import catalog_pb2 as pb
 
@@ -47,6 +47,8 @@ def encode_entry(entry: Entry, creator: str = "") -> bytes:
             message = pb.CatalogEntry(queue=routing_entries.queue_to_proto(entry))
         case Binding():
             message = pb.CatalogEntry(binding=routing_entries.binding_to_proto(entry))
+        case Policy():
+            message = pb.CatalogEntry(policy=routing_entries.policy_to_proto(entry))
         case TopicRemoval():
             removal = pb.CatalogTopicRemoval(topic=entry.topic, topic_id=entry.topic_id or b"")
             message = pb.CatalogEntry(topic_removal=removal)
@@ -80,6 +82,8 @@ def decode_entry(value: bytes) -> Entry | None:
                 return with_author(cloud_queues.entry_from_proto(message.cloud_queue), message.author)
             case "binding":
                 return with_author(routing_entries.binding_from_proto(message.binding), message.author)
+            case "policy":
+                return routing_entries.policy_from_proto(message.policy)
             case "topic_removal":
                 removal = message.topic_removal
                 return TopicRemoval(removal.topic, TopicId(removal.topic_id) if removal.topic_id else None)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from logcluster.model.routing.entries import ConnectionDescription, Definitions
 from logcluster.wire.gen.logcluster.v1 import routing_entries_pb2 as entries_pb, routing_pb2 as pb
-from logcluster.wire.routing_entries import binding_to_proto, exchange_to_proto, queue_to_proto
+from logcluster.wire.routing_entries import binding_to_proto, exchange_to_proto, policy_to_proto, queue_to_proto
 
 PAGE_ENTRIES_MAX: Final = 1_000
 PAGE_SIZE_BYTES: Final = 512 << 10
@@ -25,6 +25,7 @@ def definition_pages(definitions: Definitions) -> Iterator[entries_pb.RoutingDef
         ("exchanges", exchange_to_proto),
         ("queues", queue_to_proto),
         ("bindings", binding_to_proto),
+        ("policies", policy_to_proto),
     )
     page, count, size_bytes = entries_pb.RoutingDefinitions(), 0, 0
     for kind, to_proto in kinds:
@@ -46,6 +47,7 @@ def joined(pages: Iterable[Definitions]) -> Definitions:
         exchanges=tuple(chain.from_iterable(page.exchanges for page in pages)),
         queues=tuple(chain.from_iterable(page.queues for page in pages)),
         bindings=tuple(chain.from_iterable(page.bindings for page in pages)),
+        policies=tuple(chain.from_iterable(page.policies for page in pages)),
     )
 
 

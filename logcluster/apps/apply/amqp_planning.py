@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from logcluster.apps.apply.changes import Change, Difference, Extra, Plan, Step
+from logcluster.apps.apply.changes import Action, Change, Difference, Extra, Plan, Step
 from logcluster.apps.apply.document import Problem
 from logcluster.apps.apply.spec import Kind, Spec, State, TopicSpec
 from logcluster.apps.routing.comparison import compare
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, declarable, ends_of, entries_of, key_of
-from logcluster.apps.routing.export import exchange_fields, queue_fields
+from logcluster.apps.routing.export import exchange_fields, policy_fields, queue_fields
 from logcluster.core.catalog.queue_topics import topic_settings
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES, is_fixed_key
 from logcluster.model.routing.entries import (
@@ -19,24 +19,35 @@ from logcluster.model.routing.entries import (
     Definitions,
     Exchange,
     NamedQueue,
+    Policy,
 )
 from logcluster.model.routing.holding import (
     is_holding_topic,
 )
 
+_POLICIES: Final = {"policy": Step.CHANGE_POLICIES, "operator_policy": Step.CHANGE_POLICIES}
 _CREATING: Final = {
+    **_POLICIES,
     "vhost": Step.CREATE_VIRTUAL_HOST,
     "exchange": Step.DECLARE_ENTRY,
     "queue": Step.DECLARE_ENTRY,
     "binding": Step.BIND,
 }
 _DELETING: Final = {
+    **_POLICIES,
     "binding": Step.UNBIND,
     "queue": Step.DELETE_ENTRY,
     "exchange": Step.DELETE_ENTRY,
     "vhost": Step.DELETE_VIRTUAL_HOST,
 }
-_DEFAULTS: Final = {"durable": True, "auto_delete": False, "internal": False, "arguments": {}}
+_DEFAULTS: Final = {
+    "durable": True,
+    "auto_delete": False,
+    "internal": False,
+    "arguments": {},
+    "apply_to": "all",
+    "priority": 0,
+}
 
 
 def is_queue_topic(name: str, state: State) -> bool:
@@ -72,10 +83,13 @@ def adoptable_topic(plan: Plan, queue: NamedQueue, topic: TopicSpec) -> dict[str
 
 
 def attributes_of(entry: CatalogEntry) -> dict[str, object]:
-    """The keys of an exchange or a queue in a file, without those that have their default value."""
-    if not isinstance(entry, Exchange | NamedQueue):
+    """The keys of an entry in a file, without those that have their default value."""
+    if isinstance(entry, Policy):
+        fields = {key.replace("-", "_"): value for key, value in policy_fields(entry).items()}
+    elif isinstance(entry, Exchange | NamedQueue):
+        fields = exchange_fields(entry) if isinstance(entry, Exchange) else queue_fields(entry)
+    else:
         return {}
-    fields = exchange_fields(entry) if isinstance(entry, Exchange) else queue_fields(entry)
     return {key: value for key, value in fields.items() if key not in ("vhost", "name") and value != _DEFAULTS.get(key)}
 
 
@@ -85,10 +99,15 @@ def plan_amqp(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
     wanted = {key: declared.entry for key, declared in spec.amqp.items()}
     missing, conflicts = compare(wanted, state.amqp, is_partial=Kind.AMQP in state.incomplete)
     plan.problems += [Problem(spec.amqp[key].line, message) for key, message in conflicts.items()]
+    policies = {key_of(policy): attributes_of(policy) for policy in state.amqp.policies}
     for entry in missing:
         key = key_of(entry)
-        fields = {name: Difference(None, value) for name, value in attributes_of(entry).items()}
-        plan.changes.append(Change(_CREATING[key.kind], Kind.AMQP, "create", key, spec.amqp[key].line, fields))
+        old, new = policies.get(key, {}), attributes_of(entry)
+        fields = {
+            name: Difference(old.get(name), new.get(name)) for name in old | new if old.get(name) != new.get(name)
+        }
+        action: Action = "update" if old else "create"
+        plan.changes.append(Change(_CREATING[key.kind], Kind.AMQP, action, key, spec.amqp[key].line, fields))
     protections = _protections(spec, state)
     for key in map(key_of, entries_of(declarable(state.amqp))):
         if key in wanted or key == key_of(DEFAULT_VIRTUAL_HOST):
@@ -114,6 +133,13 @@ def _protections(spec: Spec, state: State) -> dict[EntryKey, str]:
     temporary = {key_of(queue) for queue in present.queues if queue.is_auto_delete} - exclusive - spec.amqp.keys()
     found |= dict.fromkeys(temporary, "it is an auto-delete queue")
     found |= {key_of(key.virtual_host): "it has auto-delete queues" for key in temporary}
+    # A virtual host that the file omits loses its policies only when it is deleted itself.
+    staying = {
+        key.virtual_host
+        for key in (*found, key_of(DEFAULT_VIRTUAL_HOST))
+        if key.kind == "vhost" and key not in spec.amqp
+    }
+    found |= {key_of(one): "its virtual host stays" for one in present.policies if one.virtual_host in staying}
     for binding in present.bindings:
         source, destination = ends_of(binding)
         if destination in exclusive:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from itertools import count
 from typing import Any, Final, Protocol, get_args
 
@@ -13,7 +14,7 @@ from logcluster.apps.apply.document import Entry, InvalidValueError, Items, Node
 from logcluster.apps.apply.spec import AmqpSpec, Spec
 from logcluster.apps.routing.comparison import check_entry
 from logcluster.apps.routing.entries import CatalogEntry, key_of
-from logcluster.model.routing.entries import Binding, Exchange, ExchangeType, FieldValue, NamedQueue
+from logcluster.model.routing.entries import Binding, Exchange, ExchangeType, FieldValue, NamedQueue, Policy
 from logcluster.model.routing.table_json import table_from_plain
 
 NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,30})(\.[0-9]+)?([eE][+-][0-9]{1,3})?\Z")
@@ -47,12 +48,17 @@ class AmqpValidator:
         self._collecting = collecting
 
     def virtual_host(self, host: str, entry: Entry) -> None:
-        readers = {"exchanges": self._exchange, "queues": self._queue}
+        readers: dict[str, Callable[[str, str, Node], CatalogEntry]] = {
+            "exchanges": self._exchange,
+            "queues": self._queue,
+            "policies": self._policy,
+            "operator_policies": partial(self._policy, is_operator=True),
+        }
         fields = self._fields(entry.value, f"virtual host {values.shown(host)}", (*readers, "bindings"))
         with self._collecting(entry.line):
             self._add(host, entry.line)
             for key, (line, node) in fields.items():
-                self._spec.amqp_lists.add((host, key.removesuffix("s")))
+                self._spec.amqp_lists.add((host, key.replace("policies", "policy").removesuffix("s")))
                 with self._collecting(line):
                     if key == "bindings":
                         for item in values.items_of(node, key):
@@ -66,7 +72,7 @@ class AmqpValidator:
     def _add(self, entry: CatalogEntry, line: int) -> None:
         check_entry(entry)
         key = key_of(entry)
-        if key in self._spec.amqp and key.kind in ("exchange", "queue"):
+        if key in self._spec.amqp and key.kind not in ("vhost", "binding"):
             raise InvalidValueError(line, f"{key} is already defined on line {self._spec.amqp[key].line}")
         self._spec.amqp.setdefault(key, AmqpSpec(line=line, entry=entry))
 
@@ -96,6 +102,23 @@ class AmqpValidator:
             arguments=_arguments(fields),
         )
 
+    def _policy(self, host: str, name: str, node: Node, *, is_operator: bool = False) -> CatalogEntry:
+        fields = self._fields(node, f"policy {values.shown(name)}", ("pattern", "apply_to", "priority", "definition"))
+        if not fields.keys() >= {"pattern", "definition"}:
+            raise InvalidValueError(node.line, "a policy needs a pattern and a definition")
+        if not re.fullmatch(r"-?[0-9]{1,19}", priority := _text(fields, "priority", "0")):
+            raise InvalidValueError(fields["priority"].line, "priority must be an integer")
+        target: Any = _text(fields, "apply_to", "all")
+        return Policy(
+            virtual_host=host,
+            name=name,
+            pattern=_text(fields, "pattern"),
+            apply_to=target,
+            priority=int(priority),
+            definition=_arguments(fields, "definition"),
+            is_operator=is_operator,
+        )
+
     def _binding(self, host: str, node: Node) -> Binding:
         # In YAML, `routing_key: #` is a comment, which must not turn into the empty key.
         fields = self._fields(node, "a binding", _BINDING_KEYS, allows_null=False)
@@ -119,13 +142,13 @@ def _flag(fields: Fields, key: str, *, default: bool = False) -> bool:
     return values.boolean_of(fields[key].value, key) if key in fields else default
 
 
-def _arguments(fields: Fields) -> dict[str, FieldValue]:
+def _arguments(fields: Fields, field: str = "arguments") -> dict[str, FieldValue]:
     """Arguments have no schema, so here the form of a value decides its type."""
     counter = count()
 
     def plain(node: Node, key: str) -> object:
         if next(counter) == _VALUES_MAX:
-            raise InvalidValueError(fields["arguments"].line, f"the arguments have more than {_VALUES_MAX:,} values")
+            raise InvalidValueError(fields[field].line, f"the arguments have more than {_VALUES_MAX:,} values")
         if isinstance(node, Table):
             return {name: plain(entry.value, name) for name, entry in node.entries.items()}
         if isinstance(node, Items):
@@ -142,7 +165,8 @@ def _arguments(fields: Fields) -> dict[str, FieldValue]:
             return int(node.text)
         value = float(node.text)
         # Helm writes large integers with an exponent.
-        return int(value) if number[2] and key.startswith("x-") and value.is_integer() else value
+        is_setting = key.startswith("x-") or field == "definition"
+        return int(value) if number[2] and is_setting and value.is_integer() else value
 
-    entries = values.entries_of(fields["arguments"].value, "arguments") if "arguments" in fields else {}
+    entries = values.entries_of(fields[field].value, field) if field in fields else {}
     return table_from_plain({name: plain(entry.value, name) for name, entry in entries.items()})

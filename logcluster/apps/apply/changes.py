@@ -28,6 +28,8 @@ class Step(IntEnum):
     CREATE_VIRTUAL_HOST = auto()
     DECLARE_ENTRY = auto()
     BIND = auto()
+    CHANGE_POLICIES = auto()
+    """One request, while both the new and the old routes of dead letters exist."""
     UNBIND = auto()
     """After the new bindings, so that messages are routed throughout, and auto-delete exchanges stay."""
     DELETE_ENTRY = auto()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -42,6 +43,7 @@ _BATCH_SIZES: Final = {
     **dict.fromkeys(_CREATING_ACLS, ACLS_PER_REQUEST_MAX),
     Step.SET_QUOTAS: QUOTAS_PER_REQUEST_MAX // len(QUOTA_NAMES),
     Step.CREATE_FIRST_USERS: USERS_MAX,
+    Step.CHANGE_POLICIES: sys.maxsize,
 }
 
 
@@ -112,6 +114,16 @@ class Execution:
         for batches in _steps(self._changes):
             await for_each(batches, run_batch, count_max=REQUESTS_MAX)
 
+    def _change_entries(self, batch: Batch) -> Awaitable[object]:
+        routing = self._client.admin.routing
+        stored: list[Any] = []
+        deleted: list[Any] = []
+        for change in batch:
+            (deleted if change.action == "delete" else stored).append(self._entries[cast(EntryKey, change.subject)])
+        if batch[0].step is Step.CHANGE_POLICIES:
+            return requests.change_policies(routing, stored, deleted)
+        return requests.delete(routing, deleted[0]) if deleted else requests.declare(routing, stored[0])
+
     def _line(self, change: Change, error: LogClusterError) -> int | None:
         """The line of the key that an error is about."""
         name = str(change.subject)
@@ -161,8 +173,7 @@ class Execution:
                 return self._create_first_users(batch, validate_only=validate_only)
         assert not validate_only, "the remaining requests have no dry run"
         if isinstance(change.subject, EntryKey):
-            send = requests.delete if change.action == "delete" else requests.declare
-            return send(admin.routing, self._entries[change.subject])
+            return self._change_entries(batch)
         if change.step is Step.DELETE_TOPIC:
             return admin.delete_topic(name, missing_ok=True)
         if change.step in _CREATING_ACLS:

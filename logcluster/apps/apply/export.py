@@ -117,6 +117,9 @@ def _amqp(definitions: Definitions) -> Document:
         rest = _without_empty(routing_key=binding.routing_key, arguments=table_to_plain(binding.arguments))
         item = {"source": binding.source, binding.destination_type: binding.destination, **rest}
         hosts[binding.virtual_host]["bindings"].append(item)
+    for policy in definitions.policies:
+        kind = "operator_policies" if policy.is_operator else "policies"
+        hosts[policy.virtual_host].setdefault(kind, {})[policy.name] = attributes_of(policy)
     return dict(sorted(hosts.items()))
 
 

@@ -31,6 +31,7 @@ from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import (
     as_plain_topic,
+    check_policies,
     omitted_delays,
     read_definitions,
     restore_definitions,
@@ -341,6 +342,7 @@ class _Restore:
         warnings = await check_letter_routes(self._client.admin.routing, saved, restored, filled)
         if not is_whole_cluster or self._manifest.facts.excluded_patterns:  # otherwise, the original had no route
             self._warnings += warnings
+        self._warnings += await check_policies(self._client.admin.routing, restored)
         return restored
 
     async def _cloud_queues(self, targets: list[Target]) -> dict[str, CloudQueueDefinition]:

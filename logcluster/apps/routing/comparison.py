@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, ends_of, entries_of, key_of
 from logcluster.core.catalog import validation
 from logcluster.core.catalog.equivalence import check_same_queue, check_same_routing
+from logcluster.core.catalog.policies import check_policy
 from logcluster.model.errors import LogClusterError, PreconditionFailed, ReservedName
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
@@ -15,6 +16,7 @@ from logcluster.model.routing.entries import (
     Definitions,
     Exchange,
     NamedQueue,
+    Policy,
 )
 
 
@@ -34,6 +36,8 @@ def check_entry(entry: CatalogEntry) -> None:
                 raise ReservedName(f"queue name {entry.name!r} is reserved for direct reply-to")
         case Binding():
             validation.check_binding(entry)
+        case Policy():
+            check_policy(entry)
         case _:
             validation.check_name("virtual host name", entry)
 
@@ -42,6 +46,8 @@ def compare(
     wanted: Mapping[EntryKey, CatalogEntry], present: Definitions, *, is_partial: bool = False
 ) -> tuple[list[CatalogEntry], dict[EntryKey, str]]:
     """Return the wanted entries that the cluster lacks, and the reason for each one that it would refuse.
+
+    A policy that differs counts as lacking, because it can be replaced.
 
     Args:
         is_partial: Entries may be hidden, so the ends of a binding may exist although they are not listed.
@@ -54,7 +60,8 @@ def compare(
         try:
             if (current := existing.get(key) or predeclared(key)) is not None:
                 _check_same(entry, current)
-                continue
+                if not isinstance(entry, Policy) or entry == current:
+                    continue
             if isinstance(entry, Binding):
                 _check_ends(entry, known, is_partial=is_partial)
             missing.append(entry)

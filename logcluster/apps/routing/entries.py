@@ -1,11 +1,11 @@
-"""Treats the four kinds of catalog entries alike. Pure."""
+"""Treats all kinds of catalog entries alike. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from typing import Literal, NamedTuple, TypeAlias
 
-from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE
+from logcluster.core.catalog.policies import policies_in_effect
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     DELAYED_MESSAGE,
@@ -13,15 +13,16 @@ from logcluster.model.routing.entries import (
     Definitions,
     Exchange,
     NamedQueue,
+    Policy,
 )
 from logcluster.model.routing.holding import (
     holding_topic,
 )
 from logcluster.model.routing.table_json import table_to_json
 
-CatalogEntry: TypeAlias = str | Exchange | NamedQueue | Binding
+CatalogEntry: TypeAlias = str | Exchange | NamedQueue | Binding | Policy
 """A string is the name of a virtual host."""
-EntryKind: TypeAlias = Literal["vhost", "exchange", "queue", "binding"]
+EntryKind: TypeAlias = Literal["vhost", "exchange", "queue", "binding", "policy", "operator_policy"]
 
 
 class EntryKey(NamedTuple):
@@ -38,7 +39,7 @@ class EntryKey(NamedTuple):
     def __str__(self) -> str:
         if self.kind == "vhost":
             return f"virtual host {self.virtual_host!r}"
-        text = f"{self.kind} {self.name!r}"
+        text = f"{self.kind.replace('_', ' ')} {self.name!r}"
         if self.kind == "binding":
             text += f" -> {self.destination_type} {self.destination!r} with key {self.routing_key!r}"
             text += f" and arguments {self.arguments_json}" if self.arguments_json else ""
@@ -48,6 +49,8 @@ class EntryKey(NamedTuple):
 def key_of(entry: CatalogEntry) -> EntryKey:
     if isinstance(entry, str):
         return EntryKey("vhost", entry)
+    if isinstance(entry, Policy):
+        return EntryKey("operator_policy" if entry.is_operator else "policy", entry.virtual_host, entry.name)
     if isinstance(entry, Binding):
         arguments = table_to_json(entry.arguments) if entry.arguments else ""
         return EntryKey(
@@ -70,7 +73,13 @@ def ends_of(binding: Binding) -> tuple[EntryKey, EntryKey]:
 
 def entries_of(definitions: Definitions) -> list[CatalogEntry]:
     """Return the entries in an order in which they can be declared."""
-    return [*definitions.virtual_hosts, *definitions.exchanges, *definitions.queues, *definitions.bindings]
+    return [
+        *definitions.virtual_hosts,
+        *definitions.exchanges,
+        *definitions.queues,
+        *definitions.bindings,
+        *definitions.policies,
+    ]
 
 
 def declarable(definitions: Definitions) -> Definitions:
@@ -83,12 +92,13 @@ def declarable(definitions: Definitions) -> Definitions:
         exchanges=tuple(sorted(definitions.exchanges, key=key_of)),
         queues=tuple(sorted(queues, key=key_of)),
         bindings=tuple(sorted(bindings, key=key_of)),
+        policies=tuple(sorted(definitions.policies, key=key_of)),
     )
 
 
 def alternate_of(exchange: Exchange) -> EntryKey | None:
     """Return the exchange that receives the messages which this one cannot route."""
-    name = exchange.arguments.get(ALTERNATE_EXCHANGE)
+    name = exchange.alternate
     return EntryKey("exchange", exchange.virtual_host, name) if isinstance(name, str) else None
 
 
@@ -109,7 +119,7 @@ def with_topics(definitions: Definitions, topics: Collection[str], *, with_all_e
     """Keep only the queues and delayed-message exchanges of these topics, and the bindings to them.
 
     Args:
-        with_all_exchanges: Otherwise, only the exchanges that lead to those queues are kept.
+        with_all_exchanges: Otherwise, only the exchanges that lead to those queues are kept, and their policies.
     """
     queues = tuple(queue for queue in definitions.queues if queue.topic in topics)
     delayed = [one for one in definitions.exchanges if one.type == DELAYED_MESSAGE and holding_topic(one) in topics]
@@ -119,10 +129,13 @@ def with_topics(definitions: Definitions, topics: Collection[str], *, with_all_e
         for binding in definitions.bindings
         if ends_of(binding)[1] in kept or (with_all_exchanges and binding.destination_type == "exchange")
     )
+    exchanges = tuple(one for one in definitions.exchanges if with_all_exchanges or key_of(one) in kept)
+    policies = definitions.policies
     hosts = {key.virtual_host for key in kept}
     return Definitions(
         virtual_hosts=tuple(host for host in definitions.virtual_hosts if with_all_exchanges or host in hosts),
-        exchanges=tuple(one for one in definitions.exchanges if with_all_exchanges or key_of(one) in kept),
+        exchanges=exchanges,
         queues=queues,
         bindings=bindings,
+        policies=policies if with_all_exchanges else policies_in_effect(policies, (*exchanges, *queues)),
     )

@@ -4,25 +4,36 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, get_args
 
 from logcluster.apps.apply.document import InvalidValueError
 from logcluster.apps.apply.reading import decode
 from logcluster.apps.routing.comparison import check_entry, predeclared
-from logcluster.apps.routing.entries import CatalogEntry, EntryKey, ends_of, key_of
+from logcluster.apps.routing.entries import CatalogEntry, EntryKey, EntryKind, ends_of, key_of
 from logcluster.apps.routing.rabbitmq_items import Item, Omission
-from logcluster.apps.routing.rabbitmq_policies import Policies, PolicyMode
+from logcluster.apps.routing.rabbitmq_policies import PolicyMode, fold_policies, part_omission, policy_of
 from logcluster.apps.routing.rabbitmq_users import permission_omission, user_omission
+from logcluster.core.catalog.policies import KNOWN_KEYS, default_type_policy, with_default_type
+from logcluster.core.catalog.validation import UNSUPPORTED_ARGUMENTS
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import RESERVED_PREFIX, Binding, Exchange, ExchangeType, NamedQueue
 
 _NOT_SUPPORTED: Final = {
     "topic_permissions": ("topic permission", "ACLs do not restrict routing keys"),
-    "parameters": ("parameter", "there are no runtime parameters, such as shovels, federation and operator policies"),
     "global_parameters": ("global parameter", "there are no runtime parameters"),
 }
-_LISTS: Final = ("vhosts", "exchanges", "queues", "bindings", "users", "permissions", "policies", *_NOT_SUPPORTED)
+_LISTS: Final = (
+    "vhosts",
+    "exchanges",
+    "queues",
+    "bindings",
+    "users",
+    "permissions",
+    "policies",
+    "parameters",
+    *_NOT_SUPPORTED,
+)
 _DESCRIPTIVE_KEYS: Final = frozenset(
     {"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format"}
     | {"original_cluster_name", "original_vhost_name", "explanation", "description", "metadata"}
@@ -47,7 +58,7 @@ def read_definitions(data: bytes, *, virtual_host: str | None, policies: PolicyM
 
     Args:
         virtual_host: Where entries without a virtual host belong. Entries of other virtual hosts are left out.
-        policies: What to do with policies that affect entries. None makes each of them a problem.
+        policies: What to do with policies instead of importing them.
 
     Raises:
         InvalidRequest: The file is not a definitions file at all.
@@ -82,6 +93,19 @@ def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return found
 
 
+def _queue_type(value: object) -> str:
+    kind = str(value or "classic").removeprefix("rabbit_").removesuffix("_queue")
+    return "classic" if kind == "undefined" else kind
+
+
+def _as_object(value: Any) -> dict[str, Any]:
+    """Some releases write the value of a parameter as a list of pairs."""
+    try:
+        return dict(value)
+    except (TypeError, ValueError):
+        raise InvalidRequest("the value and the definition of an operator policy must be objects") from None
+
+
 class _Reader:
     def __init__(self, document: dict[str, Any], virtual_host: str | None, mode: PolicyMode | None) -> None:
         self._document = document
@@ -89,7 +113,7 @@ class _Reader:
         original = document.get("original_vhost_name")
         self._default = original if virtual_host is None and isinstance(original, str) else virtual_host
         self._mode = mode
-        self._policies = Policies()
+        self._default_types: dict[str, str] = {}
         self._file = DefinitionsFile()
         self._left_out: set[EntryKey] = set()
         self._other_hosts: set[str] = set()
@@ -97,12 +121,16 @@ class _Reader:
 
     def read(self) -> DefinitionsFile:
         file = self._file
-        self._each("policies", self._policies.add)
+        if self._default is not None and isinstance(metadata := self._document.get("metadata"), dict):
+            self._default_type(self._default, metadata)
         self._each("vhosts", self._virtual_host, host_key="name")
         self._each("exchanges", self._exchange)
         self._each("queues", self._queue)
         self._each("bindings", self._binding)
-        self._policies.report(self._mode, file.omissions, file.folded, file.problems)
+        self._each("policies", self._policy)
+        self._each("parameters", self._parameter)
+        if self._mode == "fold":
+            file.folded = fold_policies(file.entries, file.omissions)
         self._each("users", lambda item, _: file.omissions.append(user_omission(item)), host_key=None)
         self._each("permissions", lambda item, host: file.omissions.append(permission_omission(item, host)))
         for key, (kind, reason) in _NOT_SUPPORTED.items():
@@ -117,7 +145,7 @@ class _Reader:
             file.problems.append(f"the file has no virtual host {self._selected!r}")
         if self._lacks_host:
             file.problems.append("the file does not say which virtual host its entries belong to; add --vhost NAME")
-        order = ("vhost", "exchange", "queue", "binding")
+        order = get_args(EntryKind)
         file.entries = dict(sorted(file.entries.items(), key=lambda pair: order.index(pair[0].kind)))
         return file
 
@@ -171,9 +199,46 @@ class _Reader:
         if keys := [key for key in ("limits", "tags", "protected_from_deletion") if values.get(key)]:
             reason = f"a virtual host has no {', '.join(keys)}"
             self._file.omissions.append(Omission("settings", f"of virtual host {host!r}", reason))
-        if values.get("default_queue_type") == "quorum":
-            reason = "clients must send x-queue-type=quorum when they declare a queue that is imported with it"
+        self._default_type(host, values)
+
+    def _default_type(self, host: str, values: dict[str, Any]) -> None:
+        kind = self._default_types[host] = _queue_type(values.get("default_queue_type"))
+        if kind == "quorum" and self._mode is None:
+            self._add(default_type_policy(host, kind))
+        elif kind != "classic":
+            reason = "a queue that clients declare without x-queue-type is a classic queue"
             self._file.omissions.append(Omission("default queue type", f"of virtual host {host!r}", reason))
+
+    def _policy(self, item: Item, host: str, *, is_operator: bool = False) -> None:
+        if self._mode == "skip":
+            self._file.omissions.append(Omission("policy", item.label(), "--policies skip leaves it out"))
+            return
+        policy = policy_of(item, host, is_operator=is_operator)
+        if unknown := policy.definition.keys() - KNOWN_KEYS:
+            self._file.omissions.append(part_omission(policy, unknown))
+        # Even without keys, it keeps the policies of lower priority from its entries.
+        definition = {key: value for key, value in policy.definition.items() if key not in unknown}
+        try:
+            self._add(replace(policy, definition=definition))
+        except InvalidRequest as error:
+            raise InvalidRequest(f"{error.message}; correct it in the file, or add --policies skip") from None
+
+    def _parameter(self, item: Item, host: str) -> None:
+        if item.values.get("component") == "operator_policy":
+            values = _as_object(item.values.get("value"))
+            values["definition"] = _as_object(values.get("definition"))
+            self._policy(Item(item.place, item.values | values), host, is_operator=True)
+        else:  # only its name is shown, because the value can contain a password
+            reason = "there are no runtime parameters, such as shovels, federation and limits"
+            self._file.omissions.append(Omission("parameter", item.label(), reason))
+
+    def _arguments(self, key: EntryKey, item: Item) -> dict[str, Any] | None:
+        """Return an entry's arguments, or leave the entry out if it needs a feature that does not exist."""
+        arguments = item.table("arguments")
+        if unsupported := UNSUPPORTED_ARGUMENTS.intersection(arguments):
+            self._leave_out(key, f"its argument {min(unsupported)} is not supported")
+            return None
+        return arguments
 
     def _exchange(self, item: Item, host: str) -> None:
         key = EntryKey("exchange", host, item.text("name"))
@@ -184,7 +249,7 @@ class _Reader:
             self._leave_out(key, f"exchanges of type {kind!r} are not supported")
         elif key.name.startswith(RESERVED_PREFIX):
             self._leave_out(key, "its name is reserved")
-        else:
+        elif (arguments := self._arguments(key, item)) is not None:
             exchange = Exchange(
                 virtual_host=host,
                 name=key.name,
@@ -192,27 +257,29 @@ class _Reader:
                 is_durable=item.flag("durable", default=True),
                 is_auto_delete=item.flag("auto_delete"),
                 is_internal=item.flag("internal"),
-                arguments=self._policies.arguments_of(key, "", item.table("arguments"), self._mode),
+                arguments=arguments,
             )
             self._add(exchange)
 
     def _queue(self, item: Item, host: str) -> None:
-        key, arguments = EntryKey("queue", host, item.text("name")), item.table("arguments")
-        kind = str(arguments.get("x-queue-type") or item.text("type", "classic"))
-        kind = kind.removeprefix("rabbit_").removesuffix("_queue")
+        key = EntryKey("queue", host, item.text("name"))
+        given = item.table("arguments").get("x-queue-type") or item.text("type", "")
+        kind = _queue_type(given or self._default_types.get(host))
         if kind == "stream":
             self._leave_out(key, "streams are not supported over AMQP; use a topic")
+        elif kind not in ("classic", "quorum"):
+            self._leave_out(key, f"queues of type {kind!r} are not supported")
         elif item.flag("exclusive"):
             self._leave_out(key, "it is exclusive, so only its client can declare it")
-        else:
+        elif (arguments := self._arguments(key, item)) is not None:
             queue = NamedQueue(
                 virtual_host=host,
                 name=key.name,
                 is_durable=item.flag("durable", default=True),
                 is_auto_delete=item.flag("auto_delete"),
-                arguments=self._policies.arguments_of(key, kind, arguments, self._mode),
+                arguments=arguments,
             )
-            self._add(queue)
+            self._add(queue if self._mode else with_default_type(queue, kind))
 
     def _binding(self, item: Item, host: str) -> None:
         kind: Any = item.text("destination_type", "queue")
@@ -230,6 +297,8 @@ class _Reader:
             return  # every queue has this binding
         for end in ends_of(binding):
             is_missing = end.kind == "exchange" and end.name.startswith(RESERVED_PREFIX) and not predeclared(end)
+            # RabbitMQ exports the bindings of exclusive queues, but not those queues.
+            is_missing |= end.kind == "queue" and "rabbit_version" in self._document and end not in self._file.entries
             if end in self._left_out or is_missing:
                 self._leave_out(key_of(binding), f"{end.kind} {end.name!r} is not imported")
                 return

@@ -1,118 +1,76 @@
-"""Finds the entries that RabbitMQ's policies apply to, and turns the policies into arguments on request. Pure.
-
-There are no policies here, and arguments cannot be changed later. Dropping a policy can lose dead letters, whereas
-folding it into arguments fails every client that declares the queue without them. So the operator has to choose.
-"""
+"""Reads the policies of a RabbitMQ definitions file, and turns them into arguments on request. Pure."""
 
 from __future__ import annotations
 
-import re
-from dataclasses import dataclass, field
-from typing import Final, Literal, TypeAlias
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Final, Literal, TypeAlias, cast
 
-from logcluster.apps.routing.entries import EntryKey
+from logcluster.apps.routing.entries import CatalogEntry, EntryKey, key_of
 from logcluster.apps.routing.rabbitmq_items import Item, Omission
+from logcluster.core.catalog.policies import EFFECTIVE_KEYS, PolicySet, effective_arguments
 from logcluster.model.errors import InvalidRequest
-from logcluster.model.routing.entries import FieldValue, Table
+from logcluster.model.routing.entries import Exchange, NamedQueue, Policy, PolicyTarget
 
 PolicyMode: TypeAlias = Literal["fold", "skip"]
-
-_LIMITS: Final = ("message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit")
-"""If both a policy and an argument set one of these, the lower value holds. Otherwise the argument does."""
-_ARGUMENTS: Final = {
-    "queue": {key: f"x-{key}" for key in (*_LIMITS, "dead-letter-exchange", "dead-letter-routing-key", "overflow")},
-    "exchange": {"alternate-exchange": "alternate-exchange"},
-}
 _NAMES_SHOWN_MAX: Final = 3
 
 
-@dataclass(slots=True)
-class _Policy:
-    label: str
-    pattern: re.Pattern[str] | None
-    """None if it uses syntax that only PCRE has."""
-    target: str
-    priority: float
-    definition: Table
-    affected: list[EntryKey] = field(default_factory=list)
+def policy_of(item: Item, virtual_host: str, *, is_operator: bool = False) -> Policy:
+    """Read a policy. Only the types of its fields are checked."""
+    priority = item.values.get("priority") or 0
+    if isinstance(priority, float) and priority.is_integer():
+        priority = int(priority)
+    if not isinstance(priority, int) or isinstance(priority, bool):
+        raise InvalidRequest("priority must be an integer")
+    return Policy(
+        virtual_host=virtual_host,
+        name=item.text("name"),
+        pattern=item.text("pattern"),
+        apply_to=cast(PolicyTarget, item.text("apply-to", "all")),
+        priority=priority,
+        definition=item.table("definition"),
+        is_operator=is_operator,
+    )
 
 
-class Policies:
-    """The policies of one file."""
-
-    def __init__(self) -> None:
-        self._by_host: dict[str, list[_Policy]] = {}
-
-    def add(self, item: Item, virtual_host: str) -> None:
-        priority = item.values.get("priority") or 0
-        if not isinstance(priority, int | float):
-            raise InvalidRequest("priority must be a number")
-        text = item.text("pattern")
-        try:
-            # Python would read a POSIX class as a set of its letters.
-            pattern = None if "[:" in text else re.compile(text, re.ASCII)
-        except (re.error, ValueError, RecursionError, OverflowError):
-            pattern = None
-        policy = _Policy(item.label(), pattern, item.text("apply-to", "all"), priority, item.table("definition"))
-        self._by_host.setdefault(virtual_host, []).append(policy)
-
-    def arguments_of(self, key: EntryKey, queue_type: str, arguments: Table, mode: PolicyMode | None) -> Table:
-        """Return the arguments to declare an entry with. Only the matching policy of the highest priority counts."""
-        targets = ("all", f"{key.kind}s", f"{queue_type}_queues")
-        matching = [
-            policy
-            for policy in self._by_host.get(key.virtual_host, ())
-            if policy.target in targets and policy.pattern is not None and policy.pattern.search(key.name)
-        ]
-        if not matching:
-            return arguments
-        policy, merged = max(matching, key=lambda policy: policy.priority), dict(arguments)
-        for name, argument in _ARGUMENTS[key.kind].items():
-            value = policy.definition.get(name)
-            if name == "delivery-limit" and isinstance(value, int) and value < 0:
-                continue  # no limit
-            if value is not None and (
-                argument not in merged or (name in _LIMITS and _is_less(value, merged[argument]))
-            ):
-                merged[argument] = value
-        if merged != arguments:
-            policy.affected.append(key)
-        return merged if mode == "fold" else arguments
-
-    def report(
-        self, mode: PolicyMode | None, omissions: list[Omission], folded: list[str], problems: list[str]
-    ) -> None:
-        """Add what became of each policy to one of the lists, after all entries were read."""
-        known = {name for names in _ARGUMENTS.values() for name in names}
-        for policy in (policy for policies in self._by_host.values() for policy in policies):
-            keys = ", ".join(sorted(policy.definition.keys() & known))
-            others = ", ".join(sorted(policy.definition.keys() - known))
-            effect = f"sets {keys} for {_listed(policy.affected)}"
-            if policy.pattern is None and keys and mode != "skip":
-                problems.append(
-                    f"the pattern of policy {policy.label} cannot be evaluated; simplify it, or add --policies skip"
-                )
-            elif not policy.affected:
-                reason = (
-                    f"there is no equivalent of {others}" if others and not keys else "it changes no imported entry"
-                )
-                is_unknown = policy.pattern is None and keys
-                omissions.append(Omission("policy", policy.label, f"it sets {keys}" if is_unknown else reason))
-            elif mode is None:
-                problems.append(
-                    f"policy {policy.label} {effect}, but there are no policies; add --policies fold to turn it into "
-                    "arguments, which clients that declare these entries must then repeat, or --policies skip"
-                )
-            elif mode == "skip":
-                omissions.append(Omission("policy", policy.label, f"it {effect}"))
-            else:
-                folded.append(f"policy {policy.label} {effect}")
-                if others:
-                    omissions.append(Omission("part of policy", policy.label, f"there is no equivalent of {others}"))
+def label_of(policy: Policy) -> str:
+    return f"{policy.name!r} in virtual host {policy.virtual_host!r}"
 
 
-def _is_less(one: FieldValue, other: FieldValue) -> bool:
-    return isinstance(one, int) and isinstance(other, int) and one < other
+def fold_policies(entries: dict[EntryKey, CatalogEntry], omissions: list[Omission]) -> list[str]:
+    """Replace the policies among the entries by arguments, and describe each policy that had an effect."""
+    policies = [entry for entry in entries.values() if isinstance(entry, Policy)]
+    by_host: dict[str, PolicySet] = {}
+    for policy in policies:
+        del entries[key_of(policy)]
+        by_host.setdefault(policy.virtual_host, PolicySet()).add(policy)
+    affected: dict[EntryKey, list[EntryKey]] = {}
+    for key, entry in entries.items():
+        if isinstance(entry, Exchange | NamedQueue) and (host := key.virtual_host) in by_host:
+            applied = by_host[host].applied_to(entry)
+            if applied is not None and (arguments := effective_arguments(entry, applied)) != entry.arguments:
+                entries[key] = replace(entry, arguments=arguments)
+                affected.setdefault(EntryKey("policy", host, applied.name), []).append(key)
+                affected.setdefault(EntryKey("operator_policy", host, applied.operator_name), []).append(key)
+    folded = []
+    for policy in policies:
+        label, keys = label_of(policy), policy.definition.keys()
+        if key_of(policy) not in affected:
+            omissions.append(Omission("policy", label, "it changes no imported entry"))
+            continue
+        folded.append(f"policy {label} sets {_joined(keys & EFFECTIVE_KEYS)} for {_listed(affected[key_of(policy)])}")
+        if others := keys - EFFECTIVE_KEYS:
+            omissions.append(part_omission(policy, others))
+    return folded
+
+
+def part_omission(policy: Policy, keys: Iterable[str]) -> Omission:
+    return Omission("part of policy", label_of(policy), f"there is no equivalent of {_joined(keys)}")
+
+
+def _joined(keys: Iterable[str]) -> str:
+    return ", ".join(sorted(keys))
 
 
 def _listed(keys: list[EntryKey]) -> str:

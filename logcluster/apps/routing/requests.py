@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import groupby
-from typing import Final
+from typing import Final, cast
 
 from logcluster.apps.routing.entries import CatalogEntry
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.routing import RoutingAdmin
+from logcluster.core.catalog.policies import POLICY_CHANGES_MAX, precedence_of
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
-from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, resource_name
+from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, Policy, resource_name
 from logcluster.runtime.window import for_each
 
 Need = tuple[AclOperation, ResourceType, str]
@@ -26,6 +27,8 @@ def declare(routing: RoutingAdmin, entry: CatalogEntry) -> Awaitable[object]:
             return routing.declare_queue(entry)
         case Binding():
             return routing.bind(entry)
+        case Policy():
+            return routing.set_policy(entry)
     return routing.create_virtual_host(entry)
 
 
@@ -37,18 +40,39 @@ def delete(routing: RoutingAdmin, entry: CatalogEntry) -> Awaitable[object]:
             return routing.delete_queue(entry.name, virtual_host=entry.virtual_host)
         case Binding():
             return routing.unbind(entry)
+        case Policy():
+            return routing.change_policies(delete=[entry])
     return routing.delete_virtual_host(entry)
+
+
+def _strongest_first(policies: Iterable[Policy]) -> list[Policy]:
+    """In this order, a new policy never applies to a queue that a later one is meant for."""
+    return sorted(policies, key=lambda one: (one.virtual_host, not one.is_operator, precedence_of(one)), reverse=True)
+
+
+async def change_policies(routing: RoutingAdmin, stored: Iterable[Policy], deleted: Iterable[Policy] = ()) -> None:
+    """Set and delete policies: atomically if they fit into one request, and otherwise in the safest order."""
+    changes = [(one, True) for one in _strongest_first(stored)]
+    changes += [(one, False) for one in reversed(_strongest_first(deleted))]
+    for start in range(0, len(changes), POLICY_CHANGES_MAX):
+        some = changes[start : start + POLICY_CHANGES_MAX]
+        await routing.change_policies(
+            [one for one, is_stored in some if is_stored], delete=[one for one, is_stored in some if not is_stored]
+        )
 
 
 async def in_order(entries: Iterable[CatalogEntry], work: Callable[[CatalogEntry], Awaitable[object]]) -> None:
     """Do the work for several entries at a time, but finish each kind before the next. A failure ends it."""
-    for _, same_kind in groupby(entries, key=type):
-        await for_each(same_kind, work, count_max=REQUESTS_MAX)
+    for kind, same_kind in groupby(entries, key=type):
+        if kind is Policy:
+            await for_each(_strongest_first(cast("Iterable[Policy]", same_kind)), work, count_max=1)
+        else:
+            await for_each(same_kind, work, count_max=REQUESTS_MAX)
 
 
 def needs_of(entry: CatalogEntry, *, is_deletion: bool = False) -> Iterator[Need]:
     """Yield the permissions that the brokers require for creating or deleting an entry."""
-    if isinstance(entry, str):
+    if isinstance(entry, str | Policy):
         yield AclOperation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME
         return
     if isinstance(entry, Binding):

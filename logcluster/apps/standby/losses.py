@@ -11,6 +11,7 @@ from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.letter_routes import LetterRoutes
 from logcluster.apps.backup.state import mqtt, sections
 from logcluster.apps.backup.state.definitions import read_definitions
+from logcluster.apps.backup.state.policies import plan_policies
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, read_pairs, read_records
 from logcluster.apps.routing.entries import key_of, upstream_of, with_topics
 from logcluster.apps.standby.copier import sealed_sections
@@ -131,6 +132,10 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
             for topic in set(before.receivers(queue)) - set(after.receivers(queue))
         ),
         "follow the receiving queues too, or declare them and their exchanges here as in the source",
+    ) + _loss(
+        "AMQP queues get other limits or dead-lettering, because their policies also match this cluster's own queues",
+        (queue.topic for queue in plan_policies(copied, present, replaces=True).changed_queues),
+        "set the source's policies here with `logcluster amqp policy set`",
     )
 
 

@@ -478,7 +478,9 @@ class _Promoter:
             await delete_outdated_exchanges(self._client.admin.routing, definitions)  # from its time as a primary
             if HIDDEN not in self._journal.head.warnings:
                 await delete_outdated_bindings(self._client.admin.routing, definitions)
-            self._counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
+            self._counts |= await restore_definitions(
+                self._client.admin.routing, definitions, self._warnings, replaces_policies=True
+            )
         queues = [queue for name, queue in (await read_cloud_queues(self._read_section)).items() if name in sealed]
         self._counts |= await restore_cloud_queues(self._context, queues, self._warnings, self._token)
         self._warnings += state.warnings

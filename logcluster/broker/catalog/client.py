@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from copy import copy
 from typing import Final
@@ -20,8 +20,9 @@ from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, In
 from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.catalog import validation
 from logcluster.core.catalog.cloud_entries import Alter, CloudChange, CloudEntry, Create, Delete
-from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue
+from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue, queue_type_of
 from logcluster.core.catalog.leases import LEASE_MS
+from logcluster.core.catalog.policies import DEFAULT_QUEUE_TYPE, POLICIES_LEVEL, default_type_policy, with_default_type
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
 from logcluster.core.catalog.rules import CATALOG_LIMIT
 from logcluster.core.metadata.feature_levels import CATALOG_CREATORS_LEVEL, CATALOG_LEVEL, PLUGIN_EXCHANGES_LEVEL
@@ -34,6 +35,7 @@ from logcluster.model.routing.entries import (
     Exchange,
     NamedQueue,
     Owner,
+    Policy,
 )
 from logcluster.model.routing.holding import (
     holding_queue,
@@ -180,6 +182,10 @@ class CatalogClient:
             self._declaring.add(queue.owner)
             self._released.pop(queue.owner, None)
         await self.ready()
+        if "x-consumer-timeout" in queue.arguments:
+            self._metadata.image.check_feature_level(POLICIES_LEVEL, "consumer timeouts")
+        if owner is not None:
+            queue = self._with_default_type(queue)
         current = self._settled(queue)
         # Only the coordinator knows whether another owner is still alive.
         if (
@@ -201,6 +207,13 @@ class CatalogClient:
             stored = entries.queue_from_proto((await self._change(request, owner)).queue)
         known = self._view.queue(queue.virtual_host, queue.name)
         return known if known is not None and known.id == stored.id else stored
+
+    def _with_default_type(self, queue: NamedQueue) -> NamedQueue:
+        policy = self._view.entry(key_of(default_type_policy(queue.virtual_host, "")))
+        existing = self._view.queue(queue.virtual_host, queue.name)
+        if not isinstance(policy, Policy) or (existing is not None and queue_type_of(existing) == "classic"):
+            return queue
+        return with_default_type(queue, policy.definition.get(DEFAULT_QUEUE_TYPE))
 
     async def delete_queue(self, queue: NamedQueue, owner: Owner | None, *, leader_epoch: int | None = None) -> None:
         await self.ready()
@@ -231,6 +244,14 @@ class CatalogClient:
         await self.ready()
         await self._change(Change(unbind=entries.binding_to_proto(binding)), owner, is_destructive=True)
 
+    async def change_policies(self, stored: Sequence[Policy], deleted: Sequence[Policy]) -> None:
+        await self.ready()
+        self._metadata.image.check_feature_level(POLICIES_LEVEL, "AMQP policies")
+        policies = Change.ChangePolicies(
+            stored=map(entries.policy_to_proto, stored), deleted=map(entries.policy_to_proto, deleted)
+        )
+        await self._change(Change(policies=policies), is_destructive=True)
+
     async def take_over(self, entry: Exchange | NamedQueue | Binding, author: str) -> None:
         await self._change(Change(take_over=encode_entry(entry), author=author))
 
@@ -254,6 +275,9 @@ class CatalogClient:
             self._queue_counts[queue.owner] = self._queue_counts.get(queue.owner, 0) + 1
             if queue.owner in self._released:
                 self._release_later(queue.owner)
+
+    def queue_changed(self, queue: NamedQueue) -> None:
+        """Its owner stays the same."""
 
     def queue_removed(self, queue: NamedQueue) -> None:
         if queue.owner is not None:

@@ -10,6 +10,7 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.requests.pools import Pools
 from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler
@@ -41,3 +42,5 @@ class CatalogEnvironment:
     """Whether a broker's address refuses connections, because its process has exited or a firewall rejects them."""
     change_metadata: Callable[[Any], Awaitable[Any]]
     """Sends an admin request to the controller on the cluster's behalf, and returns its result."""
+    count_letters: Callable[[NamedQueue], Awaitable[int]]
+    """Asks the leader of a queue how many dead letters it has not passed on yet."""

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from logcluster.broker.catalog.environment import ENTRY_COST, CatalogEnvironment
 from logcluster.broker.catalog.feed import Feed
+from logcluster.broker.catalog.policy_changes import PolicyChanges
 from logcluster.broker.catalog.reaper import Reaper
 from logcluster.broker.catalog.topics import QueueTopics
 from logcluster.broker.catalog.writer import Writer
@@ -21,7 +22,13 @@ from logcluster.core.controller.user_shares import LIMIT, UserShare
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.named_queues import check_leader_epoch
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
-from logcluster.model.errors import CoordinatorNotAvailable, InvalidRequest, NotCoordinator, Overloaded
+from logcluster.model.errors import (
+    CoordinatorNotAvailable,
+    InvalidRequest,
+    NotCoordinator,
+    Overloaded,
+    PreconditionFailed,
+)
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.principals import UserIndex
 from logcluster.model.routing.entries import DELAYED_MESSAGE, Exchange, NamedQueue, Owner
@@ -61,7 +68,8 @@ class CatalogLeader:
         self._account = rules.state.open_account(environment.pools["definitions"])
         self._committer = committer
         self._writer = Writer(environment, committer, rules, feed)
-        self._topics = QueueTopics(environment, self._writer)
+        self._topics = QueueTopics(environment, self._writer, feed)
+        self._policies = PolicyChanges(environment, self._writer, self._topics, feed)
         self._reaper = Reaper(environment, self._writer)
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -76,6 +84,7 @@ class CatalogLeader:
             scope.spawn(self._writer.run(), name="catalog-writer"),
             scope.spawn(self._topics.run(), name="catalog-topics"),
             scope.spawn(self._reaper.run(), name="catalog-reaper"),
+            scope.spawn(self._policies.run(), name="catalog-policies"),
         ]
 
     def stop(self) -> None:
@@ -109,9 +118,12 @@ class CatalogLeader:
                 queue = await self._declare_queue(
                     wanted, request.user, lambda rules: rules.declare_queue(wanted, request.user)
                 )
+                await self._topics.configured([queue.topic] if queue.policy else [])
             case "declare_exchange":
                 exchange = with_author(entries.exchange_from_proto(request.declare_exchange), request.author)
                 await self._declare_exchange(exchange, request.user)
+            case "policies":
+                await self._policies.change(request.policies)
             case "cloud_queue":
                 cloud_queue = await self._change_cloud_queue(request.cloud_queue, request.user)
             case "delete_queue":
@@ -209,6 +221,8 @@ class CatalogLeader:
         """The topic goes first, because only the controller can order its deletion with an election."""
         current = self._writer.state.queue(queue.virtual_host, queue.name)
         if current is not None and current.id == queue.id and current.topic_id is not None:
+            if current.options.expires_ms != queue.options.expires_ms:
+                raise PreconditionFailed(f"a policy has changed the expiry of queue '{queue.name}'", hint="")
             if (topic := self._metadata.image.topics.get(current.topic_id)) is not None:
                 check_leader_epoch(topic, leader_epoch)  # a controller before 0.14.0 ignores the condition
             await self._topics.delete([TopicRemoval(current.topic, current.topic_id)], leader_epoch_max=leader_epoch)

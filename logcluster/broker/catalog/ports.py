@@ -10,7 +10,7 @@ from logcluster.core.catalog.records import Entry
 from logcluster.core.catalog.view import LinkGuard
 from logcluster.model.cloud.queues import CloudQueue
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner, Table
+from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner, Policy, Table
 
 
 class CatalogView(Protocol):
@@ -65,6 +65,9 @@ class QueueWatcher(Protocol):
     """Is told about queues as the view changes, before the change is reported to whoever made it."""
 
     def queue_added(self, queue: NamedQueue) -> None: ...
+
+    def queue_changed(self, queue: NamedQueue) -> None:
+        """A policy has changed the queue's options."""
 
     def queue_removed(self, queue: NamedQueue) -> None: ...
 
@@ -138,6 +141,9 @@ class Catalog(Protocol):
     async def bind(self, binding: Binding, owner: Owner | None) -> None: ...
 
     async def unbind(self, binding: Binding, owner: Owner | None) -> None: ...
+
+    async def change_policies(self, stored: Sequence[Policy], deleted: Sequence[Policy]) -> None:
+        """Set and delete policies atomically. When this returns, every live broker applies them."""
 
     async def take_over(self, entry: Exchange | NamedQueue | Binding, author: str) -> None:
         """Change the author of a stored entry."""

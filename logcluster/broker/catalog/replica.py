@@ -85,6 +85,9 @@ class CatalogReplica:
         if isinstance(entry, NamedQueue) and not is_altered:
             for watcher in self.watchers:
                 watcher.queue_added(entry)
+        elif isinstance(entry, NamedQueue) and isinstance(removed, NamedQueue) and entry.options != removed.options:
+            for watcher in self.watchers:
+                watcher.queue_changed(entry)
         if isinstance(entry, CloudEntry):
             for notify in self.cloud_watchers:
                 notify(entry)

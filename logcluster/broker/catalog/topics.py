@@ -1,6 +1,6 @@
 """Creates the topics of pending queues and deletes those of deleted queues, including a predecessor's unfinished work.
 
-It also keeps the settings of cloud queues equal to their entries, whichever of the two has changed.
+It also keeps the settings of queues equal to their entries, whichever of the two has changed.
 Every step may be repeated. A topic is touched only if its `queue.group` equals its name. The topic of a standby
 belongs to its follower, so it is neither deleted nor kept in step.
 """
@@ -15,13 +15,16 @@ from itertools import islice
 from typing import Any, Final
 
 from logcluster.broker.catalog.environment import RETRY_PAUSE_MS, CatalogEnvironment
+from logcluster.broker.catalog.feed import Feed
 from logcluster.broker.catalog.writer import Writer
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.catalog.queue_topics import (
     group_settings,
     has_settings,
     is_queue_topic,
     missing_topic_settings,
+    sparing_settings,
     surplus_group_keys,
     surplus_topic_keys,
     topic_settings,
@@ -41,6 +44,7 @@ from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.named_queues import catalog_epoch_of
 from logcluster.core.metadata.standby_topics import standby_source_of
+from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.errors import (
     LogClusterError,
     PreconditionFailed,
@@ -53,7 +57,6 @@ from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.loop_budget import in_turns
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.wakeups import Signal
 
@@ -70,29 +73,29 @@ class QueueTopics:
         problem: why the last step failed, if it did.
     """
 
-    def __init__(self, environment: CatalogEnvironment, writer: Writer) -> None:
+    def __init__(self, environment: CatalogEnvironment, writer: Writer, feed: Feed) -> None:
         self.problem: LogClusterError | None = None
         self._metadata, self._clock = environment.metadata, environment.clock
         self._change = environment.change_metadata
-        self._writer, self._state = writer, writer.state
+        self._writer, self._state, self._feed = writer, writer.state, feed
         self._waiters: dict[str, dict[asyncio.Future[None], None]] = {}
         self._checking: dict[str, None] = {}
         """The topics that the current step has taken from `unchecked`."""
         self._checked = Signal()
         self._refusals: dict[str, LogClusterError] = {}
-        """Why the controller has refused the settings of a cloud queue. They are tried again at its next change."""
+        """Why the controller has refused the settings of a queue. They are tried again at its next change."""
 
     def on_metadata(self, delta: MetadataDelta) -> None:
-        """Check a cloud queue whose settings have changed: a request that had timed out may have arrived late."""
+        """Check a queue whose settings have changed: a request that had timed out may have arrived late."""
         topics = self._metadata.image.topics
         names = [topics[topic_id].name for topic_id in delta.config_changed_topic_ids if topic_id in topics]
         for name in (*names, *delta.config_changed_groups):
-            if isinstance(self._state.by_topic.get(name), CloudEntry):
+            if name in self._state.by_topic:
                 self._state.unchecked[name] = None
                 self._writer.committed.notify()
 
     async def configured(self, topics: Iterable[str]) -> None:
-        """Wait until the metadata has the settings of these cloud queues, and no request for them is under way.
+        """Wait until the metadata has the settings of these queues, and no request for them is under way.
 
         Raises:
             PreconditionFailed: the controller has refused them.
@@ -118,17 +121,14 @@ class QueueTopics:
 
     async def run(self) -> None:
         state = self._state
-        damaged = await self._find_damaged()
         while True:
-            await self._writer.committed.until(lambda: state.removals or state.pending or state.unchecked or damaged)
+            await self._writer.committed.until(lambda: state.removals or state.pending or state.unchecked)
             # Going through the writer ensures that the intents are committed.
             outdated, removals, queues = await self._writer.submit(lambda _: self._next_step())
             try:
                 await self._update(outdated)
                 await self._remove(removals)
                 await self._create(queues)
-                await self._repair(damaged[:TOPICS_PER_STEP])
-                del damaged[:TOPICS_PER_STEP]
                 self.problem = None
             except LogClusterError as error:
                 if self.problem is None:
@@ -159,10 +159,11 @@ class QueueTopics:
         queue, image = self._state.by_topic.get(topic), self._metadata.image
         if queue is None or queue.topic_id not in image.topics or standby_source_of(self._topic(topic)):
             return False
-        return not has_settings(self._effective(queue), image)
+        is_foreign = image.topics[queue.topic_id].config.get(QUEUE_GROUP_KEY, topic) != topic
+        return not is_foreign and not has_settings(self._effective(queue), image)
 
     async def _update(self, queues: Sequence[NamedQueue]) -> None:
-        """Change the settings of cloud queues. After an error, a later step checks them again."""
+        """Change the settings of queues. After an error, a later step checks them again."""
 
         async def update(queue: NamedQueue) -> None:
             self._refusals.pop(queue.topic, None)
@@ -175,29 +176,15 @@ class QueueTopics:
             del self._checking[queue.topic]
 
         try:
+            if any(queue.options.dead_letter_exchange is not None for queue in queues):
+                # A leader whose view lacks the exchange would drop what the new limits end.
+                await self._feed.settle(self._feed.position.sequence)
             if queues:
                 await _all(map(update, queues))
         finally:
             self._state.unchecked.update(self._checking)
             self._checking.clear()
             self._checked.notify()
-
-    async def _find_damaged(self) -> list[NamedQueue]:
-        """Return the AMQP queues whose settings are missing, because a rebuilt quorum had older metadata."""
-        damaged: list[NamedQueue] = []
-        async for queues in in_turns(list(self._state.by_topic.values()), self._clock):
-            damaged += [one for one in queues if not isinstance(one, CloudEntry) and self._is_outdated(one.topic)]
-        return damaged
-
-    async def _repair(self, queues: Sequence[NamedQueue]) -> None:
-        errors: dict[str, LogClusterError] = {}
-        await _all(
-            _noting(errors, queue.topic, partial(self._configure, queue))
-            for queue in queues
-            if queue.topic_id in self._metadata.image.topics
-        )
-        for error in errors.values():
-            log.warning("catalog_change_delayed", error=error.message)
 
     async def delete(self, removals: Sequence[TopicRemoval], *, leader_epoch_max: int | None = None) -> None:
         """Delete the topics of queues, and wait until the metadata shows that. See `DeleteTopics`."""
@@ -276,16 +263,25 @@ class QueueTopics:
         await self._configure(queue)
 
     async def _configure(self, queue: NamedQueue) -> None:
-        """Give an existing topic and the group their settings. The group's come last, because they freeze both."""
-        name = queue.topic
-        epoch = catalog_epoch_of(self._metadata.image) if isinstance(queue, CloudEntry) else None
-        if (topic := self._topic(name)) is not None:
+        """Give an existing topic and the group their settings."""
+        is_live = queue.topic_id is not None and not isinstance(queue, CloudEntry)
+        epoch = catalog_epoch_of(self._metadata.image) if is_live or isinstance(queue, CloudEntry) else None
+        # A new queue's group comes last, because its settings freeze both. A live one must route before limits apply.
+        steps = [self._configure_topic, self._configure_group]
+        for step in reversed(steps) if is_live else steps:
+            await step(queue, epoch)
+
+    async def _configure_topic(self, queue: NamedQueue, epoch: int | None) -> None:
+        if (topic := self._topic(queue.topic)) is not None:
             values, keys = missing_topic_settings(queue, topic.config), surplus_topic_keys(queue, topic.config)
+            values |= sparing_settings(queue, topic.config, stamp_ms(self._clock))
             if values or keys:
-                request = AlterTopicConfig(topic=name, set_values=values, unset_keys=keys, catalog_epoch=epoch)
+                request = AlterTopicConfig(topic=topic.name, set_values=values, unset_keys=keys, catalog_epoch=epoch)
                 await self._change(request)
+
+    async def _configure_group(self, queue: NamedQueue, epoch: int | None) -> None:
         values, keys = group_settings(queue), surplus_group_keys(queue)
-        await self._change(AlterGroupConfig(group=name, set_values=values, unset_keys=keys, catalog_epoch=epoch))
+        await self._change(AlterGroupConfig(group=queue.topic, set_values=values, unset_keys=keys, catalog_epoch=epoch))
 
     async def _adopt(self, queue: NamedQueue, topic_ids: dict[str, TopicId]) -> None:
         """Note the ID of a queue's topic, once the metadata shows all its settings."""

@@ -7,6 +7,7 @@ from typing import Final
 
 from logcluster.broker.cluster_clock import is_certain, time_gap
 from logcluster.broker.replication.replica import Replica
+from logcluster.core.metadata.former_ttls import former_ttls
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.record.queue_records import CutBatch, timestamps_of
 from logcluster.runtime.clock import Clock
@@ -86,11 +87,16 @@ class MessageExpiry:
         if ttl_ms is None and not (cut.expiries and (start_ms or self._is_delay_queue)):
             return cut.expiries
         own, wall_ms = dict(cut.expiries), self._clock.now_ms()
+        former = former_ttls(self._replica.config.queue_message_ttl_former)
         times = []
         for offset, timestamp_ms in zip(cut.offsets, timestamps_of(cut), strict=True):
             time_ms = own.get(offset, EXPIRY_MS_MAX)
             if ttl_ms is not None and timestamp_ms >= 0:
-                time_ms = min(time_ms, timestamp_ms + ttl_ms)
+                life_ms = ttl_ms
+                for end_ms, former_ms in former:
+                    if timestamp_ms < end_ms:
+                        life_ms = max(life_ms, former_ms)
+                time_ms = min(time_ms, timestamp_ms + life_ms)
             if 0 <= timestamp_ms < start_ms:
                 time_ms += start_ms - timestamp_ms
             if time_ms < EXPIRY_MS_MAX:

@@ -96,6 +96,15 @@ class LightQueues:
             hosted = self._queues[light_key(queue)] = _Hosted(queue, self.memory, user)
             self.note_use(hosted)
 
+    def change(self, queue: NamedQueue) -> None:
+        """Apply the new options of a queue, if it is here."""
+        if (hosted := self._queues.get(light_key(queue))) is not None:
+            self._pass_on(hosted)  # the letters so far belong to the former exchange
+            hosted.queue = queue
+            hosted.state.set_options(queue.options)
+            self.note_use(hosted)
+            self.touch(hosted)
+
     def remove(self, queue: NamedQueue) -> None:
         """Delete a queue with its messages, and cancel its consumers."""
         hosted = self._queues.pop(light_key(queue), None)

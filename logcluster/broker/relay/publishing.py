@@ -67,6 +67,11 @@ def queue_key(queue: Target) -> Hashable:
     return queue.topic_id or (queue.virtual_host, queue.name, queue.id)
 
 
+def _takes_batches(queue: NamedQueue) -> bool:
+    options = queue.options
+    return options.overflow == "drop-head" or (options.length_max is None and options.size_bytes_max is None)
+
+
 class Epochs(Protocol):
     """Chooses the identities of a publisher whose messages may be fenced. A queue keeps its identity while it can."""
 
@@ -93,10 +98,8 @@ class _Line:
             self.address = Address(queue.topic, queue.topic_id, queue.partition)
             self.outbox = Outbox(identities, batch_bytes_max=min(queue.size_bytes_max, BATCH_BYTES_MAX))
         else:
-            options = queue.options
-            is_limited = options.length_max is not None or options.size_bytes_max is not None
             self.address = Address(queue.topic if queue.owner is None else "", queue.topic_id or b"")
-            self.outbox = Outbox(identities, is_combining=not is_limited or options.overflow == "drop-head")
+            self.outbox = Outbox(identities, is_combining=_takes_batches(queue))
         self.destination: Destination | None = None
         self.timer: asyncio.TimerHandle | None = None
         self.room: asyncio.Event | None = None
@@ -253,6 +256,11 @@ class Publisher:
         for line in list(self._lines.values()):
             if line.outbox.batches and self._locate(line):
                 self._advance(line, is_in_doubt=True)
+
+    def queue_changed(self, queue: NamedQueue) -> None:
+        """Follow a queue's new limits."""
+        if (line := self._lines.get(queue_key(queue))) is not None:
+            line.queue, line.outbox.is_combining = queue, _takes_batches(queue)
 
     def queue_removed(self, queue: NamedQueue) -> None:
         """Confirm the messages for a deleted queue."""

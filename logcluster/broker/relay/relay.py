@@ -149,6 +149,11 @@ class BrokerRelay:
         if queue.owner is not None and self._is_here(queue) and queue.owner.incarnation_id == self._incarnation_id:
             self.light_queues.add(queue, self._user_of(queue))
 
+    def queue_changed(self, queue: NamedQueue) -> None:
+        """See `QueueWatcher`."""
+        self.light_queues.change(queue)
+        self.publisher.queue_changed(queue)
+
     def queue_removed(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
         self.light_queues.remove(queue)

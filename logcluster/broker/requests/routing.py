@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from functools import cache
 from itertools import count
 from typing import NamedTuple, Protocol
@@ -10,6 +11,8 @@ from typing import NamedTuple, Protocol
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.routing_session import RoutingEnvironment, RoutingSession
+from logcluster.core.catalog.policies import check_policy, policies_in_effect
+from logcluster.core.catalog.validation import check_name
 from logcluster.model.caller import Caller
 from logcluster.model.errors import NotFound, VirtualHostNotFound
 from logcluster.model.routing.entries import (
@@ -17,12 +20,14 @@ from logcluster.model.routing.entries import (
     ConnectionDescription,
     Definitions,
     Owner,
+    Policy,
     QueueCounts,
     resource_name,
 )
 from logcluster.model.routing.holding import (
     holding_queues,
 )
+from logcluster.model.routing.table_json import table_to_json
 
 
 class ClientConnection(Protocol):
@@ -112,6 +117,40 @@ class RoutingRequests:
         with audited(caller, "delete_virtual_host", name):
             await self._catalog.delete_virtual_host(name)
 
+    async def change_policies(self, caller: Caller, stored: Iterable[Policy], deleted: Iterable[Policy]) -> None:
+        """Set and delete policies. Cancellation: they may be changed.
+
+        A policy can empty, redirect or delete any present or future queue, so only those who manage ACLs may do this.
+        """
+        self._access.check(caller, Operation.ALTER_CLUSTER)
+        stored, deleted = list(stored), list(deleted)
+        for policy in stored:
+            check_policy(policy)
+            await self._admit(caller, policy.virtual_host)
+        for policy in deleted:
+            check_name("virtual host name", policy.virtual_host)
+            check_name("policy name", policy.name)
+        with ExitStack() as audits:
+            for one in stored:
+                audits.enter_context(
+                    audited(
+                        caller,
+                        "set_policy",
+                        one.name,
+                        virtual_host=one.virtual_host,
+                        operator=one.is_operator,
+                        pattern=one.pattern,
+                        apply_to=one.apply_to,
+                        priority=one.priority,
+                        definition=table_to_json(one.definition),
+                    )
+                )
+            for one in deleted:
+                audits.enter_context(
+                    audited(caller, "delete_policy", one.name, virtual_host=one.virtual_host, operator=one.is_operator)
+                )
+            await self._catalog.change_policies(stored, deleted)
+
     async def catch_up(self, caller: Caller) -> None:
         """Wait until the view is current, for `definitions` and `count_queue`. It creates no catalog.
 
@@ -143,11 +182,14 @@ class RoutingRequests:
             for one in found.bindings
             if sees(one.virtual_host, one.source) and sees(one.virtual_host, one.destination)
         )
-        hosts = found.virtual_hosts
+        hosts, policies = found.virtual_hosts, found.policies
         if not self._access.may(caller, Operation.DESCRIBE_CLUSTER):
+            policies = policies_in_effect(policies, (*exchanges, *queues))
             used = {one.virtual_host for one in exchanges} | {one.virtual_host for one in queues}
             hosts = tuple(host for host in hosts if host == DEFAULT_VIRTUAL_HOST or host in used or sees(host, ""))
-        shown = Definitions(virtual_hosts=hosts, exchanges=exchanges, queues=queues, bindings=bindings)
+        shown = Definitions(
+            virtual_hosts=hosts, exchanges=exchanges, queues=queues, bindings=bindings, policies=policies
+        )
         return VisibleDefinitions(shown, _size(found) - _size(shown))
 
     def connections(self, caller: Caller) -> list[ConnectionDescription]:
@@ -169,4 +211,4 @@ class RoutingRequests:
 
 
 def _size(found: Definitions) -> int:
-    return len(found.virtual_hosts) + len(found.exchanges) + len(found.queues) + len(found.bindings)
+    return sum(map(len, (found.virtual_hosts, found.exchanges, found.queues, found.bindings, found.policies)))

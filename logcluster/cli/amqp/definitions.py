@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from logcluster.apps.routing.entries import CatalogEntry, key_of
+from logcluster.apps.routing.entries import CatalogEntry, EntryKey, key_of
 from logcluster.apps.routing.export import export_document
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
@@ -19,6 +19,7 @@ from logcluster.cli.file_text import read_whole_file
 from logcluster.cli.output import note, print_json, progress
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.routing.entries import Policy
 
 if TYPE_CHECKING:
     from logcluster.apps.routing.rabbitmq_file import DefinitionsFile
@@ -70,16 +71,16 @@ async def import_file(
         Policies | None,
         typer.Option(
             "--policies",
-            help="Required if policies affect the entries. `fold` turns them into arguments, which clients that "
-            "declare those entries must then repeat.",
+            help="Do not import policies as such. `fold` turns them into arguments, which clients that declare those "
+            "entries must then repeat.",
         ),
     ] = None,
 ) -> None:
     """Create what RabbitMQ's exported definitions describe.
 
-    Imports virtual hosts, exchanges, queues and bindings, and lists everything else in the file, with the commands for
-    users and permissions. All problems are reported before anything changes. Nothing is deleted, and a second run
-    changes nothing. --timeout applies to each request.
+    Imports virtual hosts, exchanges, queues, bindings and policies, and lists everything else in the file, with the
+    commands for users and permissions. All problems are reported before anything changes. A policy replaces one of
+    the same name. Nothing is deleted, and a second run changes nothing. --timeout applies to each request.
     """
     from logcluster.apps.routing.rabbitmq_file import read_definitions
 
@@ -89,18 +90,19 @@ async def import_file(
     except InvalidRequest as error:
         raise CommandFailed(f"{path}: {error.message}", hint=error.hint) from None
     missing: list[CatalogEntry] = []
+    replaced: set[EntryKey] = set()
     if not file.problems:
         async with open_client(settings) as client:
-            missing = await _plan(client, file)
+            missing, replaced = await _plan(client, file)
             if missing and not (file.problems or dry_run):
                 await _create(client, missing)
-    _report(settings, path, file, [] if file.problems else missing, dry_run=dry_run)
+    _report(settings, path, file, [] if file.problems else missing, replaced=replaced, dry_run=dry_run)
     if file.problems:
         raise CommandFailed(f"{path} has {count_text(len(file.problems), 'problem')}; nothing was changed")
 
 
-async def _plan(client: Client, file: DefinitionsFile) -> list[CatalogEntry]:
-    """Return the entries to create, and add what the cluster would refuse to the file's problems."""
+async def _plan(client: Client, file: DefinitionsFile) -> tuple[list[CatalogEntry], set[EntryKey]]:
+    """Return the entries to store and the policies that they replace. Add refusals to the file's problems."""
     from logcluster.apps.routing.comparison import compare
     from logcluster.apps.routing.requests import lacking, needs_of
     from logcluster.model.denials import denial
@@ -112,34 +114,46 @@ async def _plan(client: Client, file: DefinitionsFile) -> list[CatalogEntry]:
     if caller.rights_apply and not caller.is_super:
         denied = await lacking(client.admin, (need for entry in missing for need in needs_of(entry)))
         file.problems += [denial(caller.principal, *need).message for need in denied]
-    return missing
+    return missing, set(map(key_of, listing.policies)) & set(map(key_of, missing))
 
 
 async def _create(client: Client, entries: list[CatalogEntry]) -> None:
-    from logcluster.apps.routing.requests import declare, in_order
+    from logcluster.apps.routing.requests import change_policies, declare, in_order
 
     created_count = 0
+
+    def stopped(place: object, error: LogClusterError) -> CommandFailed:
+        return CommandFailed(
+            f"the import stopped after {created_count} of {len(entries)} entries, at {place}: {error.message}",
+            exit_code=exit_code_of(error),
+            hint="; ".join(filter(None, (error.hint, "then run the command again to import the rest"))),
+        )
 
     async def create(entry: CatalogEntry) -> None:
         nonlocal created_count
         try:
             await declare(client.admin.routing, entry)
         except LogClusterError as error:
-            raise CommandFailed(
-                f"the import stopped after {created_count} of {len(entries)} entries, at {key_of(entry)}: "
-                f"{error.message}",
-                exit_code=exit_code_of(error),
-                hint="; ".join(filter(None, (error.hint, "then run the command again to import the rest"))),
-            ) from error
+            raise stopped(key_of(entry), error) from error
         created_count += 1
         bar.update(created_count)
 
     with progress("importing", total=len(entries), unit="entries") as bar:
-        await in_order(entries, create)
+        await in_order([entry for entry in entries if not isinstance(entry, Policy)], create)
+        try:  # last, because a limit needs the route of its dead letters
+            await change_policies(client.admin.routing, [entry for entry in entries if isinstance(entry, Policy)])
+        except LogClusterError as error:
+            raise stopped("the policies", error) from error
 
 
 def _report(
-    settings: Settings, path: str, file: DefinitionsFile, created: list[CatalogEntry], *, dry_run: bool
+    settings: Settings,
+    path: str,
+    file: DefinitionsFile,
+    created: list[CatalogEntry],
+    *,
+    replaced: set[EntryKey],
+    dry_run: bool,
 ) -> None:
     keys = [key_of(entry) for entry in created]
     existing_count = 0 if file.problems else len(file.entries) - len(keys)
@@ -161,12 +175,15 @@ def _report(
     if file.problems:
         return
     for key in keys:
-        echo(f"+ {key}")
+        echo(f"~ {key} replaces the existing one" if key in replaced else f"+ {key}")
     for text in file.folded:
         echo(f"turned into arguments, which clients must repeat when they declare: {text}")
     for kind, name, reason, commands in file.omissions:
         echo(f"not imported: {kind} {name}: {reason}", *(f"    {line}" for line in commands))
     counts: Counter[str] = Counter(key.kind for key in keys)
-    contents = ", ".join(count_text(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind]) or "nothing"
+    parts = [count_text(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind]]
+    if count := counts["policy"] + counts["operator_policy"]:
+        parts.append("1 policy" if count == 1 else f"{count} policies")
+    contents = ", ".join(parts) or "nothing"
     rest = f"{existing_count} already present, {len(file.omissions)} not imported"
     echo(f"{'dry run: would create' if dry_run else 'created'} {contents}; {rest}")

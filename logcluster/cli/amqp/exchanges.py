@@ -84,7 +84,7 @@ async def list_exchanges(settings: Settings, virtual_host: VirtualHostFilter = N
     async with client_within(settings) as client:
         listing = await values.read(client, virtual_host, with_bindings=False)
         exchanges = sorted(listing.exchanges, key=lambda exchange: (exchange.virtual_host, exchange.name))
-        rows = [exchange_fields(exchange) for exchange in exchanges]
+        rows = [exchange_fields(exchange) | values.applied_row(exchange) for exchange in exchanges]
         delayed = [pair for pair in zip(exchanges, rows, strict=True) if pair[0].type == DELAYED_MESSAGE]
         await _count_delayed(client, delayed, settings.timeout_ms // 2)
     values.print_entries(settings, rows, [*COLUMNS, "delayed"] if delayed else COLUMNS)

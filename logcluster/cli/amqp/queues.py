@@ -106,7 +106,8 @@ async def describe(settings: Settings, name: Name, virtual_host: VirtualHost = D
         print_json(facts | {"bindings": bindings})
     else:
         facts["arguments"] = values.arguments_text(facts["arguments"])
-        optional = ("owner", "error", "paused")
+        facts["effective_policy_definition"] = values.arguments_text(facts["effective_policy_definition"])
+        optional = ("owner", "error", "paused", *values.applied_row(queue))
         print_facts(settings, {key: value for key, value in facts.items() if value or key not in optional})
         if bindings:
             echo("")

@@ -13,8 +13,15 @@ from logcluster.cli.command import Settings
 from logcluster.cli.output import note, print_rows
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import InvalidRequest, LogClusterError, VirtualHostNotFound
-from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, NamedQueue, QueueCounts, Table
-from logcluster.model.routing.table_json import table_from_plain
+from logcluster.model.routing.entries import (
+    DEFAULT_VIRTUAL_HOST,
+    AppliedPolicy,
+    Exchange,
+    NamedQueue,
+    QueueCounts,
+    Table,
+)
+from logcluster.model.routing.table_json import table_from_plain, table_to_plain
 
 if TYPE_CHECKING:
     from logcluster.client.admin.routing import DefinitionListing
@@ -67,6 +74,8 @@ def print_entries(settings: Settings, rows: Sequence[Row], columns: Sequence[str
     """Print rows that have arguments. A table shows those as JSON values, so that 1 and "1" differ."""
     if not settings.is_json:
         rows = [row | {"arguments": arguments_text(row["arguments"])} for row in rows]
+        used = [key for key in ("policy", "operator_policy") if any(row.get(key) for row in rows)]
+        columns = [*columns[:-1], *used, columns[-1]]
     print_rows(settings, rows, columns)
 
 
@@ -77,7 +86,20 @@ def arguments_text(plain: object) -> str | None:
 
 def queue_row(queue: NamedQueue) -> Row:
     owner = queue.owner and f"{queue.owner.broker_id}:{queue.owner.connection_id}"
-    return queue_fields(queue) | {"topic": None if owner else queue.topic, "exclusive": bool(owner), "owner": owner}
+    return (
+        queue_fields(queue)
+        | {"topic": None if owner else queue.topic, "exclusive": bool(owner), "owner": owner}
+        | applied_row(queue)
+    )
+
+
+def applied_row(entry: Exchange | NamedQueue) -> Row:
+    applied = entry.policy or AppliedPolicy()
+    return {
+        "policy": applied.name or None,
+        "operator_policy": applied.operator_name or None,
+        "effective_policy_definition": table_to_plain(applied.definition),
+    }
 
 
 def counts_row(counts: QueueCounts | LogClusterError) -> Row:

@@ -20,6 +20,7 @@ from logcluster.model.routing.entries import (
     Definitions,
     Exchange,
     NamedQueue,
+    Policy,
     QueueCounts,
 )
 from logcluster.runtime.fan_out import fan_out
@@ -28,6 +29,7 @@ from logcluster.wire.routing_entries import (
     binding_to_proto,
     definitions_from_proto,
     exchange_to_proto,
+    policy_to_proto,
     queue_from_proto,
     queue_to_proto,
 )
@@ -94,6 +96,7 @@ class RoutingAdmin:
             exchanges=found.exchanges,
             queues=found.queues,
             bindings=found.bindings,
+            policies=found.policies,
             is_partial=any(is_partial for _, is_partial in pages),
         )
 
@@ -223,6 +226,42 @@ class RoutingAdmin:
         with _explaining():
             await self._ask("Unbind", pb.UnbindRequest(binding=binding_to_proto(binding)))
 
+    async def set_policy(self, policy: Policy) -> None:
+        """Create or replace a policy, and return when it is in effect. It needs `alter` on the cluster.
+
+        Args:
+            policy: The policy, such as `Policy(name="short", pattern="^jobs", definition={"max-length": 1000})`.
+
+        Raises:
+            PreconditionFailed: The pattern, a key or a value is invalid.
+            UnsupportedVersion: The cluster is below feature level 4.
+        """
+        await self.change_policies([policy])
+
+    async def delete_policy(self, name: str, *, virtual_host: str = "/", is_operator: bool = False) -> None:
+        """Delete a policy. Its queues and exchanges get the next policy that matches them, if there is one.
+
+        Args:
+            name: The policy.
+            virtual_host: Its virtual host.
+            is_operator: Whether it is an operator policy.
+        """
+        policy = Policy(virtual_host=virtual_host, name=name, pattern="", is_operator=is_operator)
+        await self.change_policies(delete=[policy])
+
+    async def change_policies(self, policies: Iterable[Policy] = (), *, delete: Iterable[Policy] = ()) -> None:
+        """Set and delete up to 100 policies atomically, so that no queue gets another policy in between.
+
+        Args:
+            policies: The policies to create or replace.
+            delete: The policies to delete. Only their virtual host, name and `is_operator` matter.
+        """
+        with _explaining(feature="AMQP policies"):
+            request = pb.ChangePoliciesRequest(
+                stored=map(policy_to_proto, policies), deleted=map(policy_to_proto, delete)
+            )
+            await self._ask("ChangePolicies", request)
+
     async def connections(self) -> ConnectionListing:
         """Return the AMQP connections of all brokers. The result names each broker that did not respond."""
         broker_ids = await self._broker_ids()
@@ -289,7 +328,7 @@ async def _read_all(method: Any, read: Callable[[Any], Any], request: object, **
 
 
 @contextmanager
-def _explaining(who: str = "the cluster") -> Iterator[None]:
+def _explaining(who: str = "the cluster", feature: str = "AMQP") -> Iterator[None]:
     try:
         yield
     except UnicodeError as error:
@@ -298,7 +337,7 @@ def _explaining(who: str = "the cluster") -> Iterator[None]:
         if "status" not in error.facts:
             raise
         raise UnsupportedVersion(
-            f"{who} runs a version that does not support AMQP",
+            f"{who} runs a version that does not support {feature}",
             hint="upgrade every node; `logcluster cluster upgrade --dry-run` lists the remaining ones",
         ) from error
 

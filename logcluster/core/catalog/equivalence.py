@@ -54,7 +54,7 @@ def check_same_queue(received: NamedQueue, current: NamedQueue) -> None:
     if received.arguments or current.arguments:
         for key in _QUEUE_ARGUMENTS:
             _check_argument(received, current, key)
-        _check_property(current, "x-queue-type", _queue_type(received), _queue_type(current))
+        _check_property(current, "x-queue-type", queue_type_of(received), queue_type_of(current))
 
 
 def check_access(queue: NamedQueue, owner: Owner | None) -> None:
@@ -75,7 +75,7 @@ def _check_property(entry: Exchange | NamedQueue, name: str, received: FieldValu
         raise _inequivalent(entry, name, _quoted(received), _quoted(current))
 
 
-def _queue_type(queue: NamedQueue) -> str:
+def queue_type_of(queue: NamedQueue) -> str:
     return "quorum" if queue.arguments.get("x-queue-type") == "quorum" else "classic"
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
+from logcluster.core.metadata.former_ttls import FORMER_TTLS_KEY, with_former_ttl
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
@@ -17,7 +18,7 @@ SEGMENT_SIZE_BYTES: Final = 16 << 20
 """Small, because finished records are deleted in whole segments."""
 _ADJUSTABLE_TOPIC_KEYS: Final = ("queue.delete.finished", "retention.ms", "segment.bytes")
 _OPTIONAL_TOPIC_KEYS: Final = ("queue.bytes.max", "queue.length.max", "queue.message.ttl.ms", "queue.overflow")
-_DELIVERY_COUNT_MAX: Final = 2**31 - 1
+DELIVERY_COUNT_MAX: Final = 2**31 - 1
 _FIFO_DELETE_DELAY_MS: Final = 300_000
 """A new leader finds the de-duplication IDs of the last five minutes in the log."""
 
@@ -61,14 +62,22 @@ def missing_topic_settings(queue: NamedQueue, config: Mapping[str, str]) -> dict
     }
 
 
+def sparing_settings(queue: NamedQueue, config: Mapping[str, str], now_ms: int) -> dict[str, str]:
+    """Return what keeps a policy's new or shorter time to live from ending the messages that are already queued."""
+    old_ms, new_ms = int(config.get("queue.message.ttl.ms", -1)), queue.options.message_ttl_ms
+    if queue.policy is None or new_ms is None or 0 <= old_ms <= new_ms:
+        return {}
+    return {FORMER_TTLS_KEY: with_former_ttl(config.get(FORMER_TTLS_KEY, ""), old_ms, now_ms)}
+
+
 def group_settings(queue: NamedQueue) -> dict[str, str]:
     options = queue.options
-    count_limit = _DELIVERY_COUNT_MAX if options.delivery_limit is None else options.delivery_limit + 1
+    count_limit = DELIVERY_COUNT_MAX if options.delivery_limit is None else options.delivery_limit + 1
     action = "drop" if options.dead_letter_exchange is None else "route"
     settings = {
         "queue.redelivery": "plain",
         "queue.in.flight.max": str(QUEUE_IN_FLIGHT_COUNT_MAX),
-        "queue.delivery.count.limit": str(min(count_limit, _DELIVERY_COUNT_MAX)),
+        "queue.delivery.count.limit": str(min(count_limit, DELIVERY_COUNT_MAX)),
         "queue.priority.max": str(options.priority_max),
         "queue.end.action": action,
         "queue.expired.action": action,
@@ -97,6 +106,7 @@ def has_settings(queue: NamedQueue, image: MetadataImage) -> bool:
     return (
         topic is not None
         and not missing_topic_settings(queue, topic.config)
+        and not surplus_topic_keys(queue, topic.config)
         and group_settings(queue).items() <= group.items()
         and group.keys().isdisjoint(surplus_group_keys(queue))
         and (not isinstance(queue, CloudEntry) or bool(queue.author) or DEAD_LETTER_AUTHOR_KEY not in group)

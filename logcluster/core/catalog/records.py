@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 from logcluster.core.coordinators.machine import Coordinator, Entity
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import CATALOG_TOPIC
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
 from logcluster.model.routing.table_json import table_to_json
 
 CATALOG_KEY: Final = "catalog"
@@ -32,7 +32,7 @@ class TopicRemoval:
     topic_id: TopicId | None
 
 
-Entry: TypeAlias = VirtualHost | Exchange | NamedQueue | Binding | TopicRemoval
+Entry: TypeAlias = VirtualHost | Exchange | NamedQueue | Binding | Policy | TopicRemoval
 Authored = TypeVar("Authored", bound=Exchange | NamedQueue | Binding)
 
 
@@ -62,6 +62,8 @@ def key_of(entry: Entry) -> bytes:
             return exchange_key(entry.virtual_host, entry.name)
         case NamedQueue():
             return queue_key(entry.virtual_host, entry.name)
+        case Policy():
+            return (b"o" if entry.is_operator else b"p") + _sized(entry.virtual_host) + _encoded(entry.name)
         case TopicRemoval():
             return removal_key(entry.topic)
         case Binding():

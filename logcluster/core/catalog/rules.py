@@ -2,11 +2,13 @@
 
 A method that raises has changed nothing, and every method may be repeated. A deletion removes only the entry itself;
 `sweep` then removes what depended on it, in as many batches as that takes. No other method may be called while
-`has_orphans` is true. A new coordinator finds the orphans that its predecessor left.
+`has_orphans` is true. A new coordinator finds the orphans that its predecessor left. In the same way, a change of
+policies stores only those, and `sweep` then stores their effect in each queue and exchange.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -15,6 +17,7 @@ from typing import Final
 from logcluster.core.catalog import cloud_rules, validation
 from logcluster.core.catalog.cloud_entries import Alter, CloudEntry, Create, StartMove, UpdateMove
 from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue
+from logcluster.core.catalog.policies import HOST_STEPS_MAX, check_policy, steps_of, with_policy
 from logcluster.core.catalog.records import (
     Entry,
     TopicRemoval,
@@ -33,10 +36,12 @@ from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     DELAYED_MESSAGE,
     RESERVED_PREFIX,
+    AppliedPolicy,
     Binding,
     Exchange,
     NamedQueue,
     Owner,
+    Policy,
 )
 from logcluster.model.routing.holding import (
     holding_queue,
@@ -50,6 +55,7 @@ CATALOG_LIMIT: Final = "catalog_size"
 """The fact `limit` of the errors for those three limits."""
 BATCH_RECORDS_MAX: Final = 250
 BATCH_SIZE_BYTES_MAX: Final = 256 << 10
+_MATCH_STEPS: Final = 50
 _FULL_HINT: Final = "delete unused queues, exchanges or bindings"
 _DECLARE_HINT: Final = "declare the queue first, or check its name and virtual host"
 
@@ -68,33 +74,49 @@ class CatalogRules:
         self.sequence = sequence
         self._batch: list[tuple[bytes, Entry | None]] = []
         self._batch_size_bytes = 0
+        self._batch_steps = 0
         self._removed_parents: Keys = {}
+        self._unmatched: dict[bytes, Exchange | None] = {}
+        """The entries whose policies may have changed. A predeclared exchange is stored only once it has a policy."""
 
     @property
     def is_batch_full(self) -> bool:
-        return len(self._batch) >= BATCH_RECORDS_MAX or self._batch_size_bytes >= BATCH_SIZE_BYTES_MAX
+        return (
+            len(self._batch) >= BATCH_RECORDS_MAX
+            or self._batch_size_bytes >= BATCH_SIZE_BYTES_MAX
+            or self._batch_steps >= HOST_STEPS_MAX
+        )
 
     @property
     def has_orphans(self) -> bool:
-        return bool(self._removed_parents)
+        return bool(self._removed_parents or self._unmatched)
 
     def take_batch(self) -> list[tuple[bytes, Entry | None]]:
         """Return the changes since the last call, which must be stored atomically. None stands for a removal."""
         batch, self._batch, self._batch_size_bytes = self._batch, [], 0
+        self._batch_steps = 0
         return batch
 
     def find_orphans(self, entries: Iterable[Entry]) -> None:
         """Look at loaded entries, after all have been put into the state."""
         for entry in entries:
             self._removed_parents.update(dict.fromkeys(self.state.missing_parents(entry)))
+            if isinstance(entry, VirtualHost) and entry.name in self.state.policies:
+                self._note_unmatched(entry.name)
+            elif isinstance(entry, Exchange | NamedQueue) and entry.policy is not None:
+                self._unmatched[key_of(entry)] = None
 
     def sweep(self) -> None:
-        """Remove orphans until there are none or the batch is full."""
+        """Remove orphans and apply policies, until nothing is left or the batch is full."""
         while self._removed_parents and not self.is_batch_full:
             parent, _ = self._removed_parents.popitem()
             self._remove_some(self.state.dependents(parent) or {})
             if self.state.dependents(parent):
                 self._removed_parents[parent] = None
+        while self._unmatched and not self.is_batch_full:
+            key, predeclared = self._unmatched.popitem()
+            self._batch_steps += _MATCH_STEPS
+            self._match(self.state.entries.get(key, predeclared))
 
     # -- requests ------------------------------------------------------------------------------------------------
 
@@ -109,6 +131,7 @@ class CatalogRules:
 
     def declare_exchange(self, exchange: Exchange, user: str = "") -> None:
         validation.check_exchange(exchange)
+        exchange = replace(exchange, policy=self._policy_of(exchange))
         current = self.state.exchange(exchange.virtual_host, exchange.name)
         if current is None:
             self._add(exchange, user, self._holding_queues_for(exchange))
@@ -139,7 +162,7 @@ class CatalogRules:
 
     def declare_queue(self, queue: NamedQueue, user: str = "") -> NamedQueue:
         """Return the stored queue, which may be pending."""
-        options = validation.queue_options(queue)
+        validation.queue_options(queue)
         current = self.state.queue(queue.virtual_host, queue.name)
         if current is not None:
             check_same_queue(queue, current)
@@ -149,7 +172,7 @@ class CatalogRules:
                 f"{describe(queue)} would share the topic {queue.topic} with {describe(other)}",
                 hint="choose another name",
             )
-        queue = replace(queue, options=options, id=self.sequence + 1, topic_id=None)
+        queue = replace(with_policy(queue, self._policy_of(queue)), id=self.sequence + 1, topic_id=None)
         self._add(queue, user)
         return queue
 
@@ -190,6 +213,71 @@ class CatalogRules:
         """Delete as many of a connection's queues as fit into the batch. Return whether that was all of them."""
         self._remove_some(self.state.owned.get(owner, {}))
         return owner not in self.state.owned
+
+    # -- policies ------------------------------------------------------------------------------------------------
+
+    def change_policies(self, stored: Sequence[Policy], deleted: Sequence[Policy]) -> None:
+        """Create or replace some policies and delete others, so that no entry is matched against a state in between."""
+        state = self.state
+        for policy in stored:
+            check_policy(policy)
+        wanted = {**dict.fromkeys(map(key_of, deleted)), **{key_of(policy): policy for policy in stored}}
+        changes = {key: policy for key, policy in wanted.items() if state.entries.get(key) != policy}
+        steps: Counter[str] = Counter()
+        for key, new in changes.items():
+            for one, sign in ((state.entries.get(key), -1), (new, 1)):
+                if isinstance(one, Policy):
+                    steps[one.virtual_host] += sign * steps_of(one)
+        for host, added in steps.items():
+            if added > 0 and added + (state.policies[host].steps if host in state.policies else 0) > HOST_STEPS_MAX:
+                raise PreconditionFailed(
+                    f"the policies of vhost '{host}' would take too long to match",
+                    hint="use fewer policies, or patterns with fewer repeated groups",
+                )
+        hosts = [one for one in map(VirtualHost, steps) if key_of(one) not in state.entries]
+        self._check_room([*hosts, *(one for key, one in changes.items() if one and key not in state.entries)], "")
+        for virtual_host in hosts:
+            self._put(virtual_host)
+        for key, new in changes.items():
+            if new is None:
+                self._erase(key)
+            else:
+                self._put(new)
+        for host in steps:
+            self._note_unmatched(host)
+
+    def remove_former_exchange(self, queue: NamedQueue) -> None:
+        """Remove the dead-letter exchange that a queue has kept from a former policy, unless it has changed again."""
+        if self.state.draining.get(queue.topic) is queue:
+            self._put(with_policy(queue, queue.policy))
+
+    def _note_unmatched(self, host: str) -> None:
+        self._unmatched.update(self.state.members.get(key_of(VirtualHost(host)), {}))
+        for name in filter(None, validation.PREDECLARED):
+            self._unmatched[exchange_key(host, name)] = validation.predeclared(host, name)
+
+    def _policy_of(self, entry: Exchange | NamedQueue) -> AppliedPolicy | None:
+        if (policies := self.state.policies.get(entry.virtual_host)) is None or is_holding(entry.name):
+            return None
+        self._batch_steps += policies.steps
+        return policies.applied_to(entry)
+
+    def _match(self, entry: Entry | None) -> None:
+        if not isinstance(entry, Exchange | NamedQueue) or (policy := self._policy_of(entry)) == entry.policy:
+            return
+        if isinstance(entry, Exchange):
+            self._put(replace(entry, policy=policy))
+        elif not is_pending(entry):  # its topic is being created with the present options
+            queue = with_policy(entry, policy)
+            if queue.owner is None and queue.options.dead_letter_exchange is None:
+                # The topic still has the former limits, and the queue may owe letters to the former exchange.
+                options = replace(
+                    queue.options,
+                    dead_letter_exchange=entry.options.dead_letter_exchange,
+                    dead_letter_routing_key=entry.options.dead_letter_routing_key,
+                )
+                queue = replace(queue, options=options)
+            self._put(queue)
 
     # -- cloud queues --------------------------------------------------------------------------------------------
 
@@ -241,7 +329,8 @@ class CatalogRules:
         if topic_id is None:
             self._remove_partner(self._erase(key_of(current)))
         else:
-            self._put(replace(current, topic_id=topic_id))
+            self._put(ready := replace(current, topic_id=topic_id))
+            self._match(ready)
 
     def finish_removal(self, removal: TopicRemoval) -> None:
         if self.state.removals.get(removal.topic) == removal:

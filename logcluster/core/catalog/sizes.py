@@ -6,7 +6,7 @@ from typing import Final
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.catalog.records import Entry, TopicRemoval, VirtualHost
-from logcluster.model.routing.entries import Binding, Exchange, FieldValue, NamedQueue
+from logcluster.model.routing.entries import Binding, Exchange, FieldValue, NamedQueue, Policy
 from logcluster.model.routing.table_json import table_to_json
 
 _ENTRY_BYTES: Final = 700
@@ -29,6 +29,10 @@ def memory_of(entry: Entry) -> int:
             size_bytes += _QUEUE_BYTES if entry.owner is None else _LIGHT_QUEUE_BYTES
         case Binding():
             size_bytes += _WORD_BYTES * entry.routing_key.count(".")
+        case Policy():
+            size_bytes += _WORD_BYTES * len(entry.pattern) + _overhead_of(dict(entry.definition))
+    if isinstance(entry, Exchange | NamedQueue) and entry.policy is not None:
+        size_bytes += _overhead_of(dict(entry.policy.definition))
     if isinstance(entry, Exchange | NamedQueue | Binding) and entry.arguments:
         size_bytes += _overhead_of(dict(entry.arguments))
     return size_bytes
@@ -52,6 +56,9 @@ def size_of(entry: Entry) -> int:
             return 32 + len(entry.name.encode())
         case TopicRemoval():
             return 32 + len(entry.topic)
+        case Policy():
+            names = entry.virtual_host + entry.name + entry.pattern
+            return 128 + len(names.encode()) + len(table_to_json(entry.definition))
         case Binding():
             names = entry.virtual_host + entry.source + entry.destination + entry.routing_key
         case Exchange():
@@ -61,6 +68,8 @@ def size_of(entry: Entry) -> int:
         case NamedQueue():
             options = entry.options
             names = f"{entry.virtual_host}{entry.name}{options.dead_letter_exchange}{options.dead_letter_routing_key}"
+    if not isinstance(entry, Binding) and entry.policy is not None:
+        names += entry.policy.name + entry.policy.operator_name + table_to_json(entry.policy.definition)
     return 128 + len(entry.author) + len(names.encode()) + len(table_to_json(entry.arguments))
 
 

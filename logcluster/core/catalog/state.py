@@ -7,6 +7,7 @@ from collections import Counter
 from typing import TypeAlias, TypeVar, cast
 
 from logcluster.core.catalog.cloud_entries import CLOUD_VIRTUAL_HOST, CloudEntry
+from logcluster.core.catalog.policies import PolicySet, has_former_exchange
 from logcluster.core.catalog.records import (
     Entry,
     TopicRemoval,
@@ -19,7 +20,7 @@ from logcluster.core.catalog.records import (
 from logcluster.core.catalog.sizes import memory_of, size_of
 from logcluster.core.catalog.validation import predeclared
 from logcluster.core.rights.pools import Account, Pool
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Owner
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Owner, Policy
 
 Keys: TypeAlias = dict[bytes, None]
 """An ordered set of entry keys."""
@@ -42,15 +43,17 @@ class CatalogState:
         creators: the user who is charged for each entry, by its key. Not every entry has one.
         topic_counts: how many queues with a topic each creator has.
         account: has those charges after `open_account`.
-        members: the exchanges, queues and bindings of each virtual host, by the host's key.
+        members: the other entries of each virtual host, by the host's key.
+        policies: those of each virtual host that has any, by the host's name.
         outgoing: the bindings of each exchange, by the exchange's key.
         incoming: the bindings to each queue or exchange, by its key.
         owned: the light queues of each connection.
         by_topic: the queues that are not light.
         pending: those of them that wait for their topics.
+        draining: those that still have the dead-letter exchange of a former policy.
         removals: the topics to delete.
         redriven: the cloud queues whose redrive policy has a target, by the target's name. It may not exist.
-        unchecked: the topics of the cloud queues whose settings may differ from their entries. The state only adds.
+        unchecked: the topics of the queues whose settings may differ from their entries. The state only adds.
     """
 
     def __init__(self) -> None:
@@ -61,11 +64,13 @@ class CatalogState:
         self.topic_counts: Counter[str] = Counter()
         self._loaded_bytes: Counter[str] = Counter()
         self.members: dict[bytes, Keys] = {}
+        self.policies: dict[str, PolicySet] = {}
         self.outgoing: dict[bytes, Keys] = {}
         self.incoming: dict[bytes, Keys] = {}
         self.owned: dict[Owner, Keys] = {}
         self.by_topic: dict[str, NamedQueue] = {}
         self.pending: dict[str, NamedQueue] = {}
+        self.draining: dict[str, NamedQueue] = {}
         self.removals: dict[str, TopicRemoval] = {}
         self.redriven: dict[str, Keys] = {}
         self.unchecked: dict[str, None] = {}
@@ -117,7 +122,6 @@ class CatalogState:
         before = self._take(key) if key in self.entries else None
         self.entries[key] = entry
         if isinstance(entry, CloudEntry):
-            self.unchecked[entry.topic] = None
             if entry.attributes.redrive is not None:
                 self.redriven.setdefault(entry.attributes.redrive.queue, {})[key] = None
             if not isinstance(before, CloudEntry) or is_pending(before):
@@ -125,7 +129,7 @@ class CatalogState:
         if creator:
             self.creators[key] = sys.intern(creator)
         self._count(entry, creator, 1)
-        if isinstance(entry, Exchange | NamedQueue | Binding):
+        if isinstance(entry, Exchange | NamedQueue | Binding | Policy):
             self.members.setdefault(key_of(VirtualHost(entry.virtual_host)), {})[key] = None
         match entry:
             case Binding():
@@ -134,11 +138,20 @@ class CatalogState:
             case NamedQueue(owner=Owner() as owner):
                 self.owned.setdefault(owner, {})[key] = None
             case NamedQueue():
-                self.by_topic[entry.topic] = entry
-                if is_pending(entry):
-                    self.pending[entry.topic] = entry
+                self._index_topic(entry)
+            case Policy():
+                self.policies.setdefault(entry.virtual_host, PolicySet()).add(entry)
             case TopicRemoval():
                 self.removals[entry.topic] = entry
+
+    def _index_topic(self, entry: NamedQueue) -> None:
+        self.by_topic[entry.topic] = entry
+        if has_former_exchange(entry):
+            self.draining[entry.topic] = entry
+        if is_pending(entry):
+            self.pending[entry.topic] = entry
+        else:
+            self.unchecked[entry.topic] = None
 
     def remove(self, key: bytes) -> Entry:
         """Remove an entry, but not the entries that refer to it."""
@@ -152,7 +165,7 @@ class CatalogState:
         if isinstance(entry, CloudEntry) and entry.attributes.redrive is not None:
             _discard(self.redriven, entry.attributes.redrive.queue, key)
         self._count(entry, self.creators.pop(key, ""), -1)
-        if isinstance(entry, Exchange | NamedQueue | Binding):
+        if isinstance(entry, Exchange | NamedQueue | Binding | Policy):
             _discard(self.members, key_of(VirtualHost(entry.virtual_host)), key)
         match entry:
             case Binding():
@@ -162,7 +175,12 @@ class CatalogState:
                 _discard(self.owned, owner, key)
             case NamedQueue():
                 del self.by_topic[entry.topic]
+                self.draining.pop(entry.topic, None)
                 self.pending.pop(entry.topic, None)
+            case Policy():
+                self.policies[entry.virtual_host].remove(entry)
+                if not self.policies[entry.virtual_host]:
+                    del self.policies[entry.virtual_host]
             case TopicRemoval():
                 del self.removals[entry.topic]
         return entry
@@ -173,7 +191,7 @@ class CatalogState:
 
     def missing_parents(self, entry: Entry) -> list[bytes]:
         """Return the keys that an entry refers to, but that do not exist."""
-        if not isinstance(entry, Exchange | NamedQueue | Binding) or isinstance(entry, CloudEntry):
+        if not isinstance(entry, Exchange | NamedQueue | Binding | Policy) or isinstance(entry, CloudEntry):
             return []
         host = entry.virtual_host
         parents = [key_of(VirtualHost(host))]

@@ -55,7 +55,7 @@ PREDECLARED: Final[Mapping[str, ExchangeType]] = {
     "amq.topic": "topic",
 }
 _MATCHING_TYPES: Final = tuple(kind for kind in get_args(ExchangeType) if kind != DELAYED_MESSAGE)
-_UNSUPPORTED: Final = frozenset(
+UNSUPPORTED_ARGUMENTS: Final = frozenset(
     {
         "x-max-age",
         "x-message-deduplication",
@@ -110,7 +110,8 @@ def check_exchange(exchange: Exchange) -> None:
         raise ReservedName(f"exchange name '{exchange.name}' contains reserved prefix '{RESERVED_PREFIX}*'")
     if exchange.type not in get_args(ExchangeType):
         raise PreconditionFailed(f"unknown exchange type {exchange.type!r}", hint=_HINT)
-    arguments = _Arguments(exchange)
+    _check_arguments(exchange)
+    arguments = _Arguments(exchange, exchange.arguments)
     arguments.name(ALTERNATE_EXCHANGE)
     _check_not_holding(exchange)
     if exchange.type == DELAYED_MESSAGE:
@@ -167,10 +168,16 @@ def queue_options(queue: NamedQueue) -> QueueOptions:
     check_name("virtual host name", queue.virtual_host)
     check_name("queue name", queue.name)
     _check_not_holding(queue)
-    if not queue.arguments:
+    _check_arguments(queue)
+    return options_of(queue, queue.arguments)
+
+
+def options_of(queue: NamedQueue, table: Table) -> QueueOptions:
+    """Return the meaning of these arguments for a queue."""
+    if not table:
         return NO_OPTIONS
-    arguments = _Arguments(queue)
-    if queue.arguments.get("x-queue-type") != UNDEFINED_QUEUE_TYPE:
+    arguments = _Arguments(queue, table)
+    if table.get("x-queue-type") != UNDEFINED_QUEUE_TYPE:
         arguments.choice("x-queue-type", ("classic", "quorum"))
     arguments.choice("x-dead-letter-strategy", ("at-most-once", "at-least-once"))
     delivery_limit = arguments.integer("x-delivery-limit", -INT64_MAX, INT64_MAX)
@@ -192,16 +199,18 @@ def queue_options(queue: NamedQueue) -> QueueOptions:
     return options
 
 
+def _check_arguments(entry: Exchange | NamedQueue) -> None:
+    _check_table(entry.arguments)
+    if keys := UNSUPPORTED_ARGUMENTS.intersection(entry.arguments):
+        raise _Arguments(entry, {}).invalid(min(keys), "this broker does not support it")
+
+
 class _Arguments:
     """Reads the arguments of one entry. An absent argument is None."""
 
-    def __init__(self, entry: Exchange | NamedQueue) -> None:
+    def __init__(self, entry: Exchange | NamedQueue, table: Table) -> None:
         self._entry = entry
-        self._table = entry.arguments
-        _check_table(self._table)
-        for key in self._table:
-            if key in _UNSUPPORTED:
-                raise self.invalid(key, "this broker does not support it")
+        self._table = table
 
     def invalid(self, key: str, reason: str) -> PreconditionFailed:
         return PreconditionFailed(f"invalid arg '{key}' for {describe(self._entry)}: {reason}", hint=_HINT)

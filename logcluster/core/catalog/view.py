@@ -10,7 +10,7 @@ from logcluster.core.amqp.delays import asks_for_delay
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.catalog.matchers import MATCHERS, Bindings, HashMatcher, Matcher, hashed_text
 from logcluster.core.catalog.records import Entry, VirtualHost, is_pending
-from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE, PREDECLARED, describe, matching_type, predeclared
+from logcluster.core.catalog.validation import PREDECLARED, describe, matching_type, predeclared
 from logcluster.model.cloud.queues import CloudQueue
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicId
@@ -22,6 +22,7 @@ from logcluster.model.routing.entries import (
     Definitions,
     Exchange,
     NamedQueue,
+    Policy,
     Table,
 )
 from logcluster.model.routing.holding import (
@@ -63,6 +64,7 @@ class RoutingView:
         self._entries: dict[bytes, Entry] = {}
         self._hosts: dict[str, None] = {}
         self._exchanges: dict[Name, Exchange] = {}
+        self._policies: dict[bytes, Policy] = {}
         self._queues: dict[Name, NamedQueue] = {}
         self._holding_queues: dict[Name, NamedQueue] = {}
         self._by_topic_id: dict[TopicId, NamedQueue] = {}
@@ -82,9 +84,8 @@ class RoutingView:
         return name == DEFAULT_VIRTUAL_HOST or name in self._hosts
 
     def exchange(self, virtual_host: str, name: str) -> Exchange | None:
-        if name in PREDECLARED:
-            return _predeclared(virtual_host, name)
-        return self._exchanges.get((virtual_host, name))
+        found = self._exchanges.get((virtual_host, name))
+        return _predeclared(virtual_host, name) if found is None and name in PREDECLARED else found
 
     def queue(self, virtual_host: str, name: str) -> NamedQueue | None:
         return self._queues.get((virtual_host, name))
@@ -112,7 +113,10 @@ class RoutingView:
             hosts &= {virtual_host}
         return Definitions(
             virtual_hosts=tuple(sorted(hosts)),
-            exchanges=tuple(exchange for exchange in self._exchanges.values() if exchange.virtual_host in hosts),
+            exchanges=tuple(
+                one for (host, name), one in self._exchanges.items() if host in hosts and name not in PREDECLARED
+            ),
+            policies=tuple(policy for policy in self._policies.values() if policy.virtual_host in hosts),
             queues=tuple(queue for queue in self._queues.values() if queue.virtual_host in hosts),
             bindings=tuple(
                 binding
@@ -192,12 +196,8 @@ class RoutingView:
                 else:
                     following.append(destination.name)
             # As in RabbitMQ, the default exchange is no alternate.
-            if (
-                not destinations
-                and (alternate := exchange.arguments.get(ALTERNATE_EXCHANGE))
-                and self._follows(exchange, publisher, denied)
-            ):
-                following.append(str(alternate))
+            if not destinations and (alternate := exchange.alternate) and self._follows(exchange, publisher, denied):
+                following.append(alternate)
             for other in following:
                 if other not in seen:
                     seen.add(other)
@@ -256,6 +256,8 @@ class RoutingView:
         match entry:
             case VirtualHost():
                 self._hosts[entry.name] = None
+            case Policy():
+                self._policies[key] = entry
             case Exchange():
                 self._exchanges[entry.virtual_host, entry.name] = entry
                 self._index((entry.virtual_host, entry.name))
@@ -289,9 +291,12 @@ class RoutingView:
                 return None
             case VirtualHost():
                 del self._hosts[entry.name]
+            case Policy():
+                del self._policies[key]
             case Exchange():
                 del self._exchanges[entry.virtual_host, entry.name]
                 self._matchers.pop((entry.virtual_host, entry.name), None)
+                self._index((entry.virtual_host, entry.name))  # a predeclared exchange still exists
             case CloudEntry():
                 del self.cloud_entries[entry.name]
                 self._by_topic_id.pop(self.cloud_queues.pop(entry.name).topic_id, None)

@@ -26,6 +26,7 @@ from logcluster.core.metadata.config_keys import (
     ratio,
     settings_cache,
 )
+from logcluster.core.metadata.former_ttls import FORMER_TTLS_KEY, checked_former_ttls
 from logcluster.core.metadata.handovers import decode_handovers
 from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, replica_list
@@ -253,6 +254,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             feature_level=3,
         ),
         ConfigKey(
+            name=FORMER_TTLS_KEY,
+            default="",
+            parse=Parser("string", "Pairs TIME:TTL, separated by commas", checked_former_ttls),
+            description="Records with a timestamp before TIME keep this TTL if it is longer than "
+            "queue.message.ttl.ms; -1 means no limit. AMQP policies set it.",
+            feature_level=4,
+        ),
+        ConfigKey(
             name="queue.message.ttl.ms",
             default="-1",
             parse=integer(-1, INT64_MAX),
@@ -383,6 +392,7 @@ class TopicConfig:
     queue_delete_finished: bool
     queue_group: str
     queue_length_max: int | None
+    queue_message_ttl_former: str
     queue_message_ttl_ms: int | None
     queue_message_ttl_start_ms: int
     queue_overflow: Literal["drop-head", "reject-publish", "reject-publish-dlx"]

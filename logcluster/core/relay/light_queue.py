@@ -137,6 +137,12 @@ class LightQueue(Generic[Key]):
                 self._make_ready(entry).fresh.append(entry)
                 self._drop_excess()
 
+    def set_options(self, options: QueueOptions) -> None:
+        """Apply new limits. The queued messages keep their expiry times."""
+        self._has_expiries |= options.message_ttl_ms != self._options.message_ttl_ms
+        self._options = options
+        self._drop_excess()
+
     def deal(self, now_ms: int) -> None:
         """Give up to `DELIVERIES_PER_STEP` ready messages to the consumers with credit."""
         entries = []

@@ -135,8 +135,9 @@ class Outbox(Generic[Ticket]):
     """
 
     __slots__ = (
-        "_batch_bytes_max", "_identities", "_identity", "_in_flight_count", "_is_combining", "_is_overtaken",
-        "_is_proven", "_last_error", "_next_sequence", "_open", "batches", "failure_count", "retry_at_ms", "size_bytes",
+        "_batch_bytes_max", "_identities", "_identity", "_in_flight_count", "_is_overtaken", "_is_proven",
+        "_last_error", "_next_sequence", "_open", "batches", "failure_count", "is_combining", "retry_at_ms",
+        "size_bytes",
     )  # fmt: skip
 
     def __init__(
@@ -144,7 +145,7 @@ class Outbox(Generic[Ticket]):
     ) -> None:
         self._batch_bytes_max = batch_bytes_max
         self._identities = identities
-        self._is_combining = is_combining
+        self.is_combining = is_combining
         self._identity: Identity | None = None
         self._next_sequence = 0
         self._open: Batch[Ticket] | None = None
@@ -184,7 +185,7 @@ class Outbox(Generic[Ticket]):
         """
         batch = Batch(ticket, now_ms, self._batch_bytes_max)
         batch.builder.append(wall_ms, *message)
-        if self._is_combining:
+        if self.is_combining:
             self._open = batch
         else:
             batch.lone_message = message

@@ -121,7 +121,7 @@ def test_connections_are_listed_and_closed(cluster):
 
 
 def test_an_import_is_validated_first_and_can_be_repeated(cluster):
-    assert "--policies" in run("amqp import", SAMPLE, code=1).stderr
+    assert "2 policies" in run("amqp import --dry-run", SAMPLE).stdout
     assert "would create 1 virtual host, 2 exchanges" in run("amqp import --policies fold --dry-run", SAMPLE).stdout
     assert facts("amqp exchange ls") == []
     run("amqp exchange declare orders --vhost shop")
@@ -292,3 +292,39 @@ def test_brokers_without_the_service(tmp_path, monkeypatch):
         run("apply -f - --prune", typed="topics: {orders: }")
         assert "partial" not in facts("apply --export")
         assert facts("backup create", tmp_path)["topics"] == ["orders"]
+
+
+def test_policies_by_command_apply_and_restore(tmp_path):
+    def apply(policies, options=""):
+        (tmp_path / "file.json").write_text(json.dumps({"amqp": {"/": {"policies": policies}}}))
+        return sorted(change["action"] for change in facts(f"apply {options} -f", tmp_path / "file.json")["changes"])
+
+    with InProcessCluster(amqp=True) as cluster, channel_of(cluster) as channel:
+        for name in ("jobs", "dead"):
+            channel.queue_declare(name, durable=True)
+        channel.queue_bind("dead", "amq.fanout")
+        for body in (b"1", b"2"):
+            channel.basic_publish("", "jobs", body)
+        assert facts("amqp policy set p ^j max-length=0 --dry-run")["queues"] == ["jobs"]
+        assert "does not exist" in run("amqp policy set p ^j", '{"dead-letter-exchange": "x"}').stderr
+        run("amqp policy set rest ^j max-length=0 --priority -1")
+        assert facts("amqp queue describe jobs")["policy"] == "p"
+        # If these were separate requests, `rest` would empty the queue in between.
+        definition = {"message-ttl": 1, "dead-letter-exchange": "amq.fanout"}
+        policies = {
+            "p": {"pattern": "^x", "definition": {}},
+            "new": {"pattern": "^j", "priority": -2, "definition": definition},
+        }
+        assert apply(policies, "--prune") == ["create", "delete", "update"]
+        assert apply(facts("apply --export")["amqp"]["/"]["policies"]) == []
+        run("amqp policy delete p")
+        run("amqp policy delete p", code=3)
+        assert facts("backup create", tmp_path / "backup")["counts"]["amqp_policies"] == 1
+    with InProcessCluster(amqp=True) as cluster:
+        run("backup restore", tmp_path / "backup")
+        assert [(one["name"], one["definition"]) for one in facts("amqp policy ls")] == [("new", definition)]
+        with channel_of(cluster) as channel:
+            channel.queue_declare("jobs", durable=True)
+            channel.basic_reject(channel.basic_get("jobs")[0].delivery_tag, requeue=False)
+            assert drain(channel, "jobs") == [b"2"]
+            assert next(channel.consume("dead", inactivity_timeout=30))[2] == b"1"

@@ -14,8 +14,9 @@ from logcluster.apps.routing.export import export_document
 from logcluster.apps.routing.rabbitmq_file import read_definitions
 from logcluster.apps.routing.rabbitmq_items import Item
 from logcluster.apps.routing.rabbitmq_users import permission_omission, user_omission
+from logcluster.core.catalog.policies import default_type_policy
 from logcluster.model.errors import InvalidRequest
-from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner
+from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner, Policy
 from logcluster.wire.routing_entries import definitions_from_proto
 from logcluster.wire.routing_messages import PAGE_ENTRIES_MAX, PAGE_SIZE_BYTES, definition_pages, joined
 
@@ -60,9 +61,10 @@ def test_files_saved_on_windows(encoding):
     assert read(SAMPLE.decode().replace("\n", "\r\n").encode(encoding)) == read()
 
 
-def test_a_policy_with_an_effect_needs_a_decision():
-    (problem,) = read(policies=None).problems
-    assert "'dlx'" in problem and "queue 'invoices'" in problem and "--policies fold" in problem
+def test_policies_are_imported_folded_or_skipped():
+    imported = read(policies=None)
+    assert imported.entries[EntryKey("policy", "shop", "dlx")].definition["max-length"] == 500
+    assert imported.entries[INVOICES] == read().entries[INVOICES]
     assert read().entries[INVOICES].arguments == {"x-max-length": 1000, "x-queue-type": "classic"}
     folded = read(policies="fold")
     assert folded.entries[INVOICES].arguments == {
@@ -91,10 +93,10 @@ def test_only_the_highest_matching_policy_counts_and_arguments_win():
     assert queue.arguments == {"x-dead-letter-exchange": "own", "x-max-length": 1, "x-message-ttl": 5}
 
 
-@pytest.mark.parametrize("pattern", [r"\p{L}", "^[[:alpha:]]"])
+@pytest.mark.parametrize("pattern", [r"\p{L}", r"(a)\1"])
 def test_a_pattern_that_only_pcre_reads_is_not_guessed(pattern):
     document = {"policies": [{"vhost": "/", "name": "p", "pattern": pattern, "definition": {"expires": 1}}]}
-    assert "cannot be evaluated" in read(document, policies="fold").problems[0]
+    assert "cannot be used" in read(document, policies="fold").problems[0]
 
 
 def test_the_export_of_one_virtual_host():
@@ -212,3 +214,33 @@ def test_pages_are_bounded_in_entries_and_bytes():
     pages = list(definition_pages(definitions))
     assert [(len(page.exchanges), len(page.bindings)) for page in pages] == [(2, 0), (2, 0), (0, 1000), (0, 1)]
     assert joined(map(definitions_from_proto, pages)) == definitions
+
+
+def test_what_has_no_equivalent_does_not_stop_an_import():
+    document = {
+        "rabbit_version": "4.2.5",
+        "metadata": {"default_queue_type": "quorum"},
+        "queues": [
+            {"name": "slow", "arguments": {"x-consumer-timeout": 1}},
+            {"name": "unique", "arguments": {"x-message-deduplication": True}},
+            {"name": "device", "arguments": {"x-queue-type": "rabbit_mqtt_qos0_queue"}},
+        ],
+        "bindings": [{"source": "amq.fanout", "destination": "amq.gen-exclusive"}],
+        "policies": [{"name": "p", "pattern": "", "definition": {"federation-upstream-set": "all", "expires": 9}}],
+    }
+    file = read(document, virtual_host="/", policies=None)
+    assert file.problems == []
+    assert [one.kind for one in file.omissions] == ["queue", "queue", "binding", "part of policy"]
+    assert list(file.entries.values())[1:] == [
+        NamedQueue(name="slow", arguments={"x-consumer-timeout": 1, "x-queue-type": "quorum"}),
+        default_type_policy("/", "quorum"),
+        Policy(name="p", pattern="", definition={"expires": 9}),
+    ]
+
+
+def test_policies_of_every_kind_read_back():
+    policies = [
+        Policy(name="p", pattern="a", priority=-2, definition={"expires": 1}, is_operator=one) for one in (False, True)
+    ]
+    kept = Definitions(virtual_hosts=("/",), policies=(default_type_policy("/", "quorum"), *policies))
+    assert list(read(export_document(kept), policies=None).entries.values()) == entries_of(kept)

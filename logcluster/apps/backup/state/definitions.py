@@ -1,4 +1,4 @@
-"""Saves and restores the AMQP definitions: virtual hosts, exchanges, queues and bindings.
+"""Saves and restores the AMQP definitions: virtual hosts, exchanges, queues, bindings and policies.
 
 A queue's messages and progress are its topic and that topic's queue state, which are restored like any other.
 """
@@ -6,12 +6,15 @@ A queue's messages and progress are its topic and that topic's queue state, whic
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.apps.backup.state import sections
+from logcluster.apps.backup.state.policies import plan_policies
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
 from logcluster.apps.routing.entries import (
     CatalogEntry,
@@ -22,7 +25,7 @@ from logcluster.apps.routing.entries import (
     upstream_of,
     with_topics,
 )
-from logcluster.apps.routing.requests import declare, in_order
+from logcluster.apps.routing.requests import change_policies, declare, in_order
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.equivalence import check_same_routing
 from logcluster.model.errors import (
@@ -49,7 +52,12 @@ from logcluster.wire.routing_messages import definition_pages, joined
 HIDDEN: Final = "ACLs hide AMQP definitions from the user, so they are not copied"
 _PAGE_KEY: Final = b"page"
 _WARNINGS_MAX: Final = 20
-_COUNTED: Final = {"exchange": "amqp_exchanges", "queue": "amqp_queues", "binding": "amqp_bindings"}
+_COUNTED: Final = {
+    "exchange": "amqp_exchanges",
+    "queue": "amqp_queues",
+    "binding": "amqp_bindings",
+    "policy": "amqp_policies",
+}
 
 
 async def save_definitions(
@@ -74,7 +82,7 @@ async def save_definitions(
     topics.update(filter(is_holding_topic, topic_ids))
     saved = with_topics(declarable(listing), topics, with_all_exchanges=is_whole_cluster)
     warnings += omitted_delays(saved, topics)
-    if not (saved.exchanges or saved.queues or saved.bindings or set(saved.virtual_hosts) - {DEFAULT_VIRTUAL_HOST}):
+    if entries_of(saved) in ([], [DEFAULT_VIRTUAL_HOST]):
         return {}
 
     async def parts() -> AsyncIterator[bytes]:
@@ -108,7 +116,22 @@ def as_plain_topic(topic: StoredTopic) -> StoredTopic:
     return topic._replace(config={key: text for key, text in topic.config.items() if not key.startswith("queue.")})
 
 
-async def restore_definitions(routing: RoutingAdmin, definitions: Definitions, warnings: list[str]) -> dict[str, int]:
+async def check_policies(routing: RoutingAdmin, definitions: Definitions) -> list[str]:
+    """Return a warning if this cluster's policies would give restored queues other settings than they had."""
+    with suppress(UnsupportedVersion):
+        present = await routing.definitions(with_bindings=False)
+        if queues := plan_policies(definitions, present, replaces=False).changed_queues:
+            more = f" and {len(queues) - 1} more" if queues[1:] else ""
+            return [
+                f"the policies of this cluster give AMQP {key_of(queues[0])}{more} other limits or dead-lettering "
+                "than in the backup; see `logcluster amqp policy ls`"
+            ]
+    return []
+
+
+async def restore_definitions(
+    routing: RoutingAdmin, definitions: Definitions, warnings: list[str], *, replaces_policies: bool = False
+) -> dict[str, int]:
     """Declare the entries, and return their counts. Each queue adopts its restored topic. It may be repeated."""
     restored: list[CatalogEntry] = []
     conflicts: list[str] = []
@@ -121,8 +144,22 @@ async def restore_definitions(routing: RoutingAdmin, definitions: Definitions, w
         else:
             restored.append(entry)
 
+    async def restore_policies() -> None:
+        plan = plan_policies(definitions, await routing.definitions(with_bindings=False), replaces=replaces_policies)
+        reason = "it exists with other values, or matches other queues"
+        conflicts.extend(f"AMQP {key_of(policy)} was not restored: {reason}" for policy in plan.skipped)
+        try:
+            await change_policies(routing, plan.stored, plan.deleted)
+        except (PreconditionFailed, UnsupportedVersion) as error:
+            conflicts.append(f"the AMQP policies were not restored: {error.message}")
+        else:
+            restored.extend(policy for policy in definitions.policies if policy not in plan.skipped)
+
     try:
-        await in_order(entries_of(definitions), restore)
+        await in_order(definitions.virtual_hosts, restore)
+        if definitions.policies or replaces_policies:  # first, so that the topics keep the settings that they had
+            await restore_policies()
+        await in_order(entries_of(replace(definitions, virtual_hosts=(), policies=())), restore)
     except UnsupportedVersion as error:
         conflicts.append(f"the AMQP definitions were not restored: {error.message}")
     warnings += conflicts[:_WARNINGS_MAX]
@@ -155,5 +192,5 @@ async def delete_outdated_bindings(routing: RoutingAdmin, definitions: Definitio
 
 
 def _counts(entries: list[CatalogEntry]) -> dict[str, int]:
-    kinds: list[str] = [key_of(entry).kind for entry in entries]
+    kinds: list[str] = [key_of(entry).kind.removeprefix("operator_") for entry in entries]
     return {name: kinds.count(kind) for kind, name in _COUNTED.items() if kind in kinds}

@@ -30,7 +30,7 @@ class Dispatch:
         self._outcomes = {
             Operation.KIND_ACK: ACCEPT,
             Operation.KIND_REJECT: REJECT,
-            Operation.KIND_REQUEUE: RETURN if options.delivery_limit is None else FAIL,
+            Operation.KIND_REQUEUE: FAIL,
             Operation.KIND_GIVE_BACK: GIVE_BACK,
         }
 
@@ -140,7 +140,8 @@ class Dispatch:
             for offset, count in zip(operation.offsets, operation.delivery_counts, strict=True)
             if held.get(offset) == count
         }
-        await self.stock.settle(counts, self._outcomes[operation.kind])
+        outcome = self._outcomes[operation.kind]
+        await self.stock.settle(counts, RETURN if outcome is FAIL and not self.stock.has_delivery_limit else outcome)
 
     async def close(self, holding: Holding, *, is_seen: bool) -> None:
         """Remove a holder, and return its messages. The loss of its broker does not count against a delivery limit."""

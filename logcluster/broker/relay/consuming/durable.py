@@ -207,6 +207,10 @@ class DurableConsuming:
         """See `QueueWatcher`."""
         self.leader.lifetimes.add(queue)
 
+    def queue_changed(self, queue: NamedQueue) -> None:
+        """See `QueueWatcher`."""
+        self.leader.lifetimes.change(queue)
+
     def queue_removed(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
         if queue.topic_id is not None:

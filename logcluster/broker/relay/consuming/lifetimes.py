@@ -68,6 +68,16 @@ class Lifetimes:
             self._follow(queue.topic_id)
             self._follow_closing(queue.topic_id)
 
+    def change(self, queue: NamedQueue) -> None:
+        """Follow a queue's new options. Its `expires_ms` starts again."""
+        if queue.topic_id is not None and queue.topic_id in self._lifetimes:
+            self._lifetimes[queue.topic_id].queue = queue
+            self.use(queue.topic_id)
+        elif queue.topic_id is not None:
+            self.add(queue)
+            if any(broker.is_fenced for broker in self._environment.loader.image.brokers.values()):
+                self.doubt(queue.topic_id)  # consumers that were lost earlier have not been noted
+
     def remove(self, topic_id: TopicId) -> None:
         """Forget a deleted queue."""
         self._lifetimes.pop(topic_id, None)

@@ -478,7 +478,8 @@ class ServedQueue:
 
     def _removal(self) -> Removal:
         """Not stored, because that would be a reference cycle."""
-        return Removal(self._queue, self._leadership, self._environment, self._lifetimes, self._roll_call, users=self)
+        queue = self._environment.catalog.view.queue_of_topic(self.topic_id) or self._queue  # policies change it
+        return Removal(queue, self._leadership, self._environment, self._lifetimes, self._roll_call, users=self)
 
     @property
     def has_consumers(self) -> bool:

@@ -12,6 +12,7 @@ from logcluster.broker.queues.sessions import OpenSession
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.core.catalog.queue_topics import DELIVERY_COUNT_MAX
 from logcluster.core.queues.deliveries import Settlement, by_delivery_count
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.caller import NODE_USER, Caller
@@ -74,6 +75,11 @@ class Stock:
         if self._driver.core is None:
             raise NotLeaderOrFollower("the leader has changed", topic=self._driver.topic, partition=0)
         return self._driver.core
+
+    @property
+    def has_delivery_limit(self) -> bool:
+        """An AMQP policy can change this at any time."""
+        return self._group.policy.failure_count_limit < DELIVERY_COUNT_MAX
 
     async def open(self) -> None:
         """Wait for the queue's state, and start the session."""

@@ -503,6 +503,49 @@ class UnbindResponse(_message.Message):
 Global___UnbindResponse: _TypeAlias = UnbindResponse  # noqa: Y015
 
 @_typing.final
+class ChangePoliciesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STORED_FIELD_NUMBER: _builtins.int
+    DELETED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def stored(self) -> _containers.RepeatedCompositeFieldContainer[_routing_entries_pb2.PolicyEntry]:
+        """To create or replace."""
+
+    @_builtins.property
+    def deleted(self) -> _containers.RepeatedCompositeFieldContainer[_routing_entries_pb2.PolicyEntry]:
+        """Only virtual_host, name and is_operator are read."""
+
+    def __init__(
+        self,
+        *,
+        stored: _abc.Iterable[_routing_entries_pb2.PolicyEntry] | None = ...,
+        deleted: _abc.Iterable[_routing_entries_pb2.PolicyEntry] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted", b"deleted", "stored", b"stored"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ChangePoliciesRequest: _TypeAlias = ChangePoliciesRequest  # noqa: Y015
+
+@_typing.final
+class ChangePoliciesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ChangePoliciesResponse: _TypeAlias = ChangePoliciesResponse  # noqa: Y015
+
+@_typing.final
 class ListConnectionsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -74,6 +74,11 @@ class RoutingServiceStub:
                 request_serializer=logcluster_dot_v1_dot_routing__pb2.UnbindRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_routing__pb2.UnbindResponse.FromString,
                 _registered_method=True)
+        self.ChangePolicies = channel.unary_unary(
+                '/logcluster.v1.RoutingService/ChangePolicies',
+                request_serializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesResponse.FromString,
+                _registered_method=True)
         self.ListConnections = channel.unary_stream(
                 '/logcluster.v1.RoutingService/ListConnections',
                 request_serializer=logcluster_dot_v1_dot_routing__pb2.ListConnectionsRequest.SerializeToString,
@@ -165,6 +170,13 @@ class RoutingServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ChangePolicies(self, request, context):
+        """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListConnections(self, request, context):
         """Streams the connections of the broker that is asked.
         """
@@ -236,6 +248,11 @@ def add_RoutingServiceServicer_to_server(servicer, server):
                     servicer.Unbind,
                     request_deserializer=logcluster_dot_v1_dot_routing__pb2.UnbindRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_routing__pb2.UnbindResponse.SerializeToString,
+            ),
+            'ChangePolicies': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangePolicies,
+                    request_deserializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesResponse.SerializeToString,
             ),
             'ListConnections': grpc.unary_stream_rpc_method_handler(
                     servicer.ListConnections,
@@ -548,6 +565,33 @@ class RoutingService:
             '/logcluster.v1.RoutingService/Unbind',
             logcluster_dot_v1_dot_routing__pb2.UnbindRequest.SerializeToString,
             logcluster_dot_v1_dot_routing__pb2.UnbindResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangePolicies(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.RoutingService/ChangePolicies',
+            logcluster_dot_v1_dot_routing__pb2.ChangePoliciesRequest.SerializeToString,
+            logcluster_dot_v1_dot_routing__pb2.ChangePoliciesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -52,6 +52,8 @@ class RoutingServiceStub:
     """Removes the ready messages of a queue. Unacknowledged messages stay."""
     Bind: _grpc.UnaryUnaryMultiCallable[_routing_pb2.BindRequest, _routing_pb2.BindResponse]
     Unbind: _grpc.UnaryUnaryMultiCallable[_routing_pb2.UnbindRequest, _routing_pb2.UnbindResponse]
+    ChangePolicies: _grpc.UnaryUnaryMultiCallable[_routing_pb2.ChangePoliciesRequest, _routing_pb2.ChangePoliciesResponse]
+    """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
     ListConnections: _grpc.UnaryStreamMultiCallable[_routing_pb2.ListConnectionsRequest, _routing_pb2.ListConnectionsResponse]
     """Streams the connections of the broker that is asked."""
     CloseConnection: _grpc.UnaryUnaryMultiCallable[_routing_pb2.CloseConnectionRequest, _routing_pb2.CloseConnectionResponse]
@@ -83,6 +85,8 @@ class RoutingServiceAsyncStub(RoutingServiceStub):
     """Removes the ready messages of a queue. Unacknowledged messages stay."""
     Bind: _aio.UnaryUnaryMultiCallable[_routing_pb2.BindRequest, _routing_pb2.BindResponse]  # type: ignore[assignment]
     Unbind: _aio.UnaryUnaryMultiCallable[_routing_pb2.UnbindRequest, _routing_pb2.UnbindResponse]  # type: ignore[assignment]
+    ChangePolicies: _aio.UnaryUnaryMultiCallable[_routing_pb2.ChangePoliciesRequest, _routing_pb2.ChangePoliciesResponse]  # type: ignore[assignment]
+    """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
     ListConnections: _aio.UnaryStreamMultiCallable[_routing_pb2.ListConnectionsRequest, _routing_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """Streams the connections of the broker that is asked."""
     CloseConnection: _aio.UnaryUnaryMultiCallable[_routing_pb2.CloseConnectionRequest, _routing_pb2.CloseConnectionResponse]  # type: ignore[assignment]
@@ -177,6 +181,14 @@ class RoutingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _routing_pb2.UnbindRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_routing_pb2.UnbindResponse, _abc.Awaitable[_routing_pb2.UnbindResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ChangePolicies(
+        self,
+        request: _routing_pb2.ChangePoliciesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_routing_pb2.ChangePoliciesResponse, _abc.Awaitable[_routing_pb2.ChangePoliciesResponse]]:
+        """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
 
     @_abc_1.abstractmethod
     def ListConnections(

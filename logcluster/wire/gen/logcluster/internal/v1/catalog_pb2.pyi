@@ -35,6 +35,7 @@ class CatalogEntry(_message.Message):
     BINDING_FIELD_NUMBER: _builtins.int
     TOPIC_REMOVAL_FIELD_NUMBER: _builtins.int
     CLOUD_QUEUE_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     CREATOR_FIELD_NUMBER: _builtins.int
     author: _builtins.str
     """On whose behalf the entry passes messages on; see model/authors.py. From feature level 4."""
@@ -53,6 +54,10 @@ class CatalogEntry(_message.Message):
     def topic_removal(self) -> Global___CatalogTopicRemoval: ...
     @_builtins.property
     def cloud_queue(self) -> Global___CatalogCloudQueue: ...
+    @_builtins.property
+    def policy(self) -> _routing_entries_pb2.PolicyEntry:
+        """From feature level 4."""
+
     def __init__(
         self,
         *,
@@ -63,13 +68,14 @@ class CatalogEntry(_message.Message):
         binding: _routing_entries_pb2.BindingEntry | None = ...,
         topic_removal: Global___CatalogTopicRemoval | None = ...,
         cloud_queue: Global___CatalogCloudQueue | None = ...,
+        policy: _routing_entries_pb2.PolicyEntry | None = ...,
         creator: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["binding", b"binding", "cloud_queue", b"cloud_queue", "exchange", b"exchange", "kind", b"kind", "policy", b"policy", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "binding", b"binding", "cloud_queue", b"cloud_queue", "creator", b"creator", "exchange", b"exchange", "kind", b"kind", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "binding", b"binding", "cloud_queue", b"cloud_queue", "creator", b"creator", "exchange", b"exchange", "kind", b"kind", "policy", b"policy", "queue", b"queue", "topic_removal", b"topic_removal", "virtual_host", b"virtual_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["virtual_host", "exchange", "queue", "binding", "topic_removal", "cloud_queue"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["virtual_host", "exchange", "queue", "binding", "topic_removal", "cloud_queue", "policy"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 
@@ -370,6 +376,28 @@ class ChangeCatalogRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class ChangePolicies(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        STORED_FIELD_NUMBER: _builtins.int
+        DELETED_FIELD_NUMBER: _builtins.int
+        @_builtins.property
+        def stored(self) -> _containers.RepeatedCompositeFieldContainer[_routing_entries_pb2.PolicyEntry]: ...
+        @_builtins.property
+        def deleted(self) -> _containers.RepeatedCompositeFieldContainer[_routing_entries_pb2.PolicyEntry]: ...
+        def __init__(
+            self,
+            *,
+            stored: _abc.Iterable[_routing_entries_pb2.PolicyEntry] | None = ...,
+            deleted: _abc.Iterable[_routing_entries_pb2.PolicyEntry] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted", b"deleted", "stored", b"stored"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CREATE_VIRTUAL_HOST_FIELD_NUMBER: _builtins.int
     DELETE_VIRTUAL_HOST_FIELD_NUMBER: _builtins.int
     DECLARE_EXCHANGE_FIELD_NUMBER: _builtins.int
@@ -380,6 +408,7 @@ class ChangeCatalogRequest(_message.Message):
     UNBIND_FIELD_NUMBER: _builtins.int
     RELEASE_FIELD_NUMBER: _builtins.int
     CLOUD_QUEUE_FIELD_NUMBER: _builtins.int
+    POLICIES_FIELD_NUMBER: _builtins.int
     TAKE_OVER_FIELD_NUMBER: _builtins.int
     AUTHOR_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
@@ -415,6 +444,8 @@ class ChangeCatalogRequest(_message.Message):
     @_builtins.property
     def cloud_queue(self) -> Global___CloudQueueChange: ...
     @_builtins.property
+    def policies(self) -> Global___ChangeCatalogRequest.ChangePolicies: ...
+    @_builtins.property
     def owner(self) -> _routing_entries_pb2.QueueOwner:
         """The connection that asks. Absent for an operator."""
 
@@ -431,6 +462,7 @@ class ChangeCatalogRequest(_message.Message):
         unbind: _routing_entries_pb2.BindingEntry | None = ...,
         release: _routing_entries_pb2.QueueOwner | None = ...,
         cloud_queue: Global___CloudQueueChange | None = ...,
+        policies: Global___ChangeCatalogRequest.ChangePolicies | None = ...,
         take_over: _builtins.bytes = ...,
         author: _builtins.str = ...,
         owner: _routing_entries_pb2.QueueOwner | None = ...,
@@ -438,13 +470,13 @@ class ChangeCatalogRequest(_message.Message):
         queue_leader_epoch: _builtins.int | None = ...,
         user: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "owner", b"owner", "policies", b"policies", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "author", b"author", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch", "author", b"author", "bind", b"bind", "change", b"change", "cloud_queue", b"cloud_queue", "create_virtual_host", b"create_virtual_host", "declare_exchange", b"declare_exchange", "declare_queue", b"declare_queue", "delete_exchange", b"delete_exchange", "delete_queue", b"delete_queue", "delete_virtual_host", b"delete_virtual_host", "leader_epoch", b"leader_epoch", "owner", b"owner", "policies", b"policies", "queue_leader_epoch", b"queue_leader_epoch", "release", b"release", "take_over", b"take_over", "unbind", b"unbind", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__queue_leader_epoch: _TypeAlias = _typing.Literal["queue_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__queue_leader_epoch: _TypeAlias = _typing.Literal["_queue_leader_epoch", b"_queue_leader_epoch"]  # noqa: Y015
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create_virtual_host", "delete_virtual_host", "declare_exchange", "delete_exchange", "declare_queue", "delete_queue", "bind", "unbind", "release", "cloud_queue", "take_over"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create_virtual_host", "delete_virtual_host", "declare_exchange", "delete_exchange", "declare_queue", "delete_queue", "bind", "unbind", "release", "cloud_queue", "policies", "take_over"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__queue_leader_epoch) -> _WhichOneofReturnType__queue_leader_epoch | None: ...
