@@ -73,6 +73,7 @@ nav:
       - kafka.md
       - amqp.md
       - mqtt.md
+      - mosquitto.md
       - sqs.md
       - tracing.md
   - Operate:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import time
 import uuid
 from contextlib import ExitStack
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -134,3 +136,18 @@ def test_bursts_with_qos_2_arrive_in_order_also_without_the_right_to_the_state_t
         state = site.client(port, site.topic)
         site.client().publish(site.topic, b"first")
         assert state.message().payload == b"first"
+
+
+@pytest.mark.parametrize("qos", [1, 2])
+def test_the_bridge_of_the_guide_continues_after_refused_messages(site, port, qos):
+    guide = (Path(__file__).parents[3] / "docs/mosquitto.md").read_text()
+    config = re.search(r"```ini\n(.*?)```", guide, re.DOTALL)[1].replace("PASSWORD", PASSWORD)
+    config = re.sub(r"address .*", f"address 127.0.0.1:{port}", config).replace("site-1", site.name)
+    with mosquitto(config) as local:
+        site.wait_for_bridge(local)
+        subscriber, publisher = site.client(port, site.topic), site.client(local)
+        for _ in range(1_100):  # more than the receive maximum
+            publisher.publish(b"too/deep/" * 40, qos=qos)
+        publisher.publish(site.topic, bytes(2 << 20), qos)
+        publisher.publish(site.topic, b"next", qos)
+        assert subscriber.message().payload == b"next"

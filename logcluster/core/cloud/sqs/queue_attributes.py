@@ -50,11 +50,12 @@ _FIFO_CHOICES: Final[dict[str, tuple[str, Mapping[str, object]]]] = {
     "DeduplicationScope": ("deduplication_scope", {"queue": "queue", "messagegroup": "messageGroup"}),
     "FifoThroughputLimit": ("throughput_limit", {"perqueue": "perQueue", "permessagegroupid": "perMessageGroupId"}),
 }
+_KEY_REUSE: Final = "KmsDataKeyReusePeriodSeconds"
+"""It means nothing without a key, so templates may set it for any queue."""
 _NO_ENCRYPTION: Final = "messages are not encrypted at rest; encrypt the brokers' disks instead"
 _UNSUPPORTED: Final = {
     "Policy": "access is controlled by the cluster's ACLs",
     "KmsMasterKeyId": _NO_ENCRYPTION,
-    "KmsDataKeyReusePeriodSeconds": _NO_ENCRYPTION,
     "SqsManagedSseEnabled": _NO_ENCRYPTION,
 }
 _NAMES: Final = {spec[0]: name for name, spec in (_NUMBERS | _FIFO_CHOICES).items()} | {
@@ -62,9 +63,16 @@ _NAMES: Final = {spec[0]: name for name, spec in (_NUMBERS | _FIFO_CHOICES).item
     "redrive_permission": "RedriveAllowPolicy",
 }
 """By field."""
-_READABLE: Final = {"All", "QueueArn", "CreatedTimestamp", "LastModifiedTimestamp", *COUNTS, *_UNSUPPORTED} | set(
-    _NAMES.values()
-)
+_READABLE: Final = {
+    "All",
+    "QueueArn",
+    "CreatedTimestamp",
+    "LastModifiedTimestamp",
+    _KEY_REUSE,
+    *COUNTS,
+    *_UNSUPPORTED,
+    *_NAMES.values(),
+}
 _INTEGER: Final = re.compile(r"\d{1,10}", re.ASCII)
 
 
@@ -83,6 +91,9 @@ def parse_attributes(attributes: Mapping[str, str], *, is_fifo: bool) -> dict[st
             fields["redrive"] = _redrive(text) if text else None
         elif name == "RedriveAllowPolicy":
             fields["redrive_permission"] = _redrive_permission(text) if text else None
+        elif name == _KEY_REUSE:
+            if text.lower() not in {"", "false"} and not (_INTEGER.fullmatch(text) and 60 <= int(text) <= 86_400):
+                raise _invalid_attribute(name)
         elif name not in _UNSUPPORTED:
             raise _unknown_attribute(name)
         elif text.lower() not in {"", "false"}:
