@@ -32,7 +32,7 @@ def test_a_change_applies_to_stored_messages(monkeypatch, before_s, after_s, fai
         if fails_over:  # before the leader has stored new times
             cluster.nodes[leader_of(cluster)].crash()
             await cluster.world.sleep_ms(5_000)
-        assert not (after_s and await cluster.receive(NAME, via=via))
+        assert not (after_s and await cluster.receive(NAME, via=via, count_max=1))
         await cluster.send(NAME, range(50, 60), groups=7, via=via)
         if after_s:
             for pause_ms in (4_000, 21_500):
