@@ -32,12 +32,16 @@ class EncodedTopics:
         Args:
             online: brokers that are registered and not fenced.
         """
+        settings = topic.settings
         head = pb.Topic(
             name=topic.name,
             topic_id=topic.topic_id,
             internal=is_internal(topic.name),
             read_only=bool(standby_source_of(topic)),
             tiered=may_have_objects(topic),
+            compression="" if settings.compression_type == "producer" else settings.compression_type,
+            max_message_bytes=settings.max_message_bytes,
+            partitioner=topic.config.get("partitioner", ""),
         )
         # Joining messages joins their repeated fields.
         return b"".join((head.SerializeToString(), *await self._partitions.of(topic, online=online)))

@@ -54,6 +54,7 @@ from logcluster.client.queue.receipts import Leases
 from logcluster.client.records import Key, PartitionKey, Point, Points, Value
 from logcluster.client.retry import RetryPolicy
 from logcluster.client.sending.accumulator import AccumulatorOptions
+from logcluster.client.sending.partitioner import checked_partitioner
 from logcluster.client.transactions.check_back import CheckBack, Decide
 from logcluster.client.transactions.prepared import PreparedTransaction
 from logcluster.client.typed.formats import Formats, formats_of
@@ -392,7 +393,8 @@ class Client:
         acks: Acks = "all",
         linger_ms: int = 2,
         batch_size_bytes: int = 512 * 1024,
-        compression: str = "zstd",
+        compression: str | None = None,
+        partitioner: str | None = None,
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
@@ -410,7 +412,8 @@ class Client:
         acks: Acks = "all",
         linger_ms: int = 2,
         batch_size_bytes: int = 512 * 1024,
-        compression: str = "zstd",
+        compression: str | None = None,
+        partitioner: str | None = None,
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
@@ -428,7 +431,8 @@ class Client:
         acks: Acks = "all",
         linger_ms: int = 2,
         batch_size_bytes: int = 512 * 1024,
-        compression: str = "zstd",
+        compression: str | None = None,
+        partitioner: str | None = None,
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
@@ -447,7 +451,11 @@ class Client:
                 (up to 60,000). A record is sent immediately if nothing is in flight.
             batch_size_bytes: The maximum size of a batch before compression. A larger record gets its own batch. The
                 topic's `max.message.bytes` limits the size that is sent.
-            compression: `"zstd"`, `"lz4"`, `"snappy"`, `"gzip"` or `"none"`. Small batches are not compressed.
+            compression: `"zstd"`, `"lz4"`, `"snappy"`, `"gzip"` or `"none"`. Defaults to the topic's
+                `compression.type`. Without one, only a batch above the topic's size limit is compressed, with gzip.
+                Small batches are never compressed.
+            partitioner: How keys map to partitions: `"murmur2"` as in Kafka's Java client, `"crc32"` as in librdkafka,
+                or `"fnv1a"` as in sarama. Defaults to the topic's `partitioner`, or else murmur2.
             buffer_size_bytes: The maximum total size of unacknowledged records. When the buffer is full, `send` and
                 `send_many` wait, and `send_nowait` raises `BufferFull`.
             delivery_timeout_ms: How long the producer tries to deliver a record, in milliseconds and including retries
@@ -490,7 +498,8 @@ class Client:
             delivery_timeout_ms=delivery_timeout_ms,
             # Calls on one HTTP/2 connection may overtake one another; on a lane they do not.
             max_in_flight=max_in_flight if self._transport == "lane" else 1,
-            compression=Compression.from_config_name(compression),
+            compression=None if compression is None else Compression.from_config_name(compression),
+            partitioner=None if partitioner is None else checked_partitioner(partitioner),
             is_idempotent=is_idempotent,
             transactional_id=transactional_id,
         )

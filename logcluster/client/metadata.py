@@ -22,6 +22,7 @@ from logcluster.client.metadata_cache import (
     Leader,
     MetadataCache,
     PartitionFacts,
+    ProducerDefaults,
     TopicFacts,
     TopicNews,
 )
@@ -69,7 +70,7 @@ def answer_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
     answer = routes_from_wire(response)
     for _, error in answer.refused_topics:
         raise error
-    return replace(answer, topics=tuple(news.read() for news in answer.news), news=())
+    return replace(answer, topics=tuple(news.read() for news in answer.news))
 
 
 def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
@@ -89,7 +90,8 @@ def routes_from_wire(response: metadata_pb2.GetMetadataResponse) -> Answer:
             (one.partition, Leader(one.leader_id if one.HasField("leader_id") else None, one.leader_epoch))
             for one in topic.partitions
         ]
-        news.append(TopicNews(topic.name, topic.topic_id, leaders, partial(_topic_facts, topic)))
+        defaults = ProducerDefaults(topic.compression, topic.partitioner, topic.max_message_bytes)
+        news.append(TopicNews(topic.name, topic.topic_id, leaders, partial(_topic_facts, topic), defaults))
     return Answer(
         cluster_id=response.cluster_id,
         controller_id=response.controller_id if response.HasField("controller_id") else None,

@@ -139,6 +139,14 @@ class TopicFacts:
         return max((partition.replication_factor for partition in self.partitions), default=0)
 
 
+class ProducerDefaults(NamedTuple):
+    """The settings of a topic that producers follow. Older brokers leave them empty."""
+
+    compression: str = ""
+    partitioner: str = ""
+    max_message_bytes: int = 0
+
+
 class TopicNews(NamedTuple):
     """The part of a topic's metadata that routing needs. The other partition details are decoded on demand."""
 
@@ -147,6 +155,7 @@ class TopicNews(NamedTuple):
     leaders: Sequence[tuple[int, Leader]]
     """By partition."""
     read: Callable[[], TopicFacts]
+    producer_defaults: ProducerDefaults = ProducerDefaults()
 
     @staticmethod
     def of(facts: TopicFacts) -> TopicNews:
@@ -165,7 +174,7 @@ class Answer:
     controller_id: int | None = None
     topics: tuple[TopicFacts, ...] = ()
     news: tuple[TopicNews, ...] = ()
-    """Of topics that are not among `topics`."""
+    """If present, the cache takes these instead of `topics`."""
     missing_topics: tuple[str, ...] = ()
     """Asked for and unknown to the broker."""
     refused_topics: tuple[tuple[str, LogClusterError], ...] = ()
@@ -173,18 +182,20 @@ class Answer:
 
 
 class _Topic:
-    __slots__ = ("_facts", "_news", "leaders", "partition_count", "topic_id")
+    __slots__ = ("_facts", "_news", "leaders", "partition_count", "producer_defaults", "topic_id")
 
     def __init__(self, topic_id: bytes) -> None:
         self.topic_id = topic_id
         self.leaders: dict[int, Leader] = {}
         self.partition_count = 0
+        self.producer_defaults = ProducerDefaults()
         self._news: TopicNews | None = None
         self._facts: TopicFacts | None = None
 
     def take(self, news: TopicNews) -> None:
         self._news, self._facts = news, None
         self.partition_count = len(news.leaders)
+        self.producer_defaults = news.producer_defaults
         leaders = self.leaders
         for partition, leader in news.leaders:
             known = leaders.get(partition)
@@ -233,8 +244,7 @@ class MetadataCache:
         self.controller_id = answer.controller_id
         self.metadata_offset = answer.metadata_offset
         self.brokers = {broker.broker_id: broker for broker in answer.brokers}
-        self._apply_topics(answer.news)
-        self._apply_topics(map(TopicNews.of, answer.topics))
+        self._apply_topics(answer.news or map(TopicNews.of, answer.topics))
         for name in answer.missing_topics:
             self._topics.pop(name, None)
             self._refused.pop(name, None)
@@ -295,6 +305,11 @@ class MetadataCache:
         """The id of the topic that has the name now; empty when it is not known."""
         topic = self._topics.get(name)
         return topic.topic_id if topic is not None else b""
+
+    def producer_defaults(self, name: str) -> ProducerDefaults:
+        """Empty if the topic is not known."""
+        topic = self._topics.get(name)
+        return ProducerDefaults() if topic is None else topic.producer_defaults
 
     def is_missing(self, name: str) -> bool:
         """Whether the newest answer about the topic said that it does not exist."""

@@ -98,7 +98,6 @@ _OTHERWISE: Final[dict[str, str]] = {
     "max_block_ms": "has no equivalent: `send` waits up to `delivery_timeout_ms` for space; `send_nowait` never waits",
     "max_poll_records": "is replaced by an argument of `read`: `consumer.read(max_records)`",
     "max_request_size": "is replaced by the topic setting `max.message.bytes`",
-    "partitioner": "is replaced by an argument of `send`: `producer.send(..., partition=...)`",
     "retries": "has no equivalent: records are retried until `delivery_timeout_ms` expires",
     "retry_backoff_ms": _NOT_NEEDED,
     "security_protocol": _TLS,

@@ -1,9 +1,10 @@
-"""The hash that maps keys to partitions: Kafka's murmur2, so that all clients and brokers agree."""
+"""The hashes that map keys to partitions."""
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+import zlib
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Final
 
@@ -34,13 +35,32 @@ def murmur2(key: bytes) -> int:
     return value ^ (value >> 15)
 
 
+def _positive_murmur2(key: bytes) -> int:
+    return murmur2(key) & 0x7FFFFFFF
+
+
+def _fnv1a(key: bytes) -> int:
+    """The 32-bit FNV-1a hash. As in sarama, it is read as a signed number whose sign is dropped."""
+    value = 0x811C9DC5
+    for byte in key:
+        value = ((value ^ byte) * 0x01000193) & _MASK
+    return min(value, _MASK + 1 - value)
+
+
+KeyHash = Callable[[bytes], int]
+"""Returns a non-negative number, whose remainder by the partition count is the key's partition."""
+DEFAULT_PARTITIONER: Final = "murmur2"
+PARTITIONERS: Final[Mapping[str, KeyHash]] = {"murmur2": _positive_murmur2, "crc32": zlib.crc32, "fnv1a": _fnv1a}
+"""The defaults of Kafka's Java client, librdkafka and sarama."""
+
+
 def partition_of(key: str, partitions: int) -> int:
     """Which of `partitions` shards an entity belongs to."""
     return (_cached_hash(key) if len(key) <= NAME_LENGTH_MAX else _hash(key)) % partitions
 
 
 def _hash(key: str) -> int:
-    return murmur2(key.encode()) & 0x7FFFFFFF
+    return _positive_murmur2(key.encode())
 
 
 _cached_hash: Final = lru_cache(maxsize=4_096)(_hash)  # asked several times for each call that a coordinator gets

@@ -40,7 +40,7 @@ class BatchBuilder:
     """Builds one batch.
 
     Args:
-        compression: applied by `build`.
+        compression: applied by `build` to a batch that exceeds `plain_size_bytes_max`.
         size_bytes_max: the limit before compression, including the header. The first record may exceed it.
         is_copy: the records have been accepted before, perhaps compressed. A first record that exceeds the largest
             batch is then compressed, and refused only if that is not enough.
@@ -58,15 +58,19 @@ class BatchBuilder:
         "_run_start",
         "_size_in_bytes",
         "compression",
+        "plain_size_bytes_max",
         "record_count",
         "size_bytes_max",
     )
 
-    def __init__(self, *, compression: Compression, size_bytes_max: int, is_copy: bool = False) -> None:
+    def __init__(
+        self, *, compression: Compression, size_bytes_max: int, is_copy: bool = False, plain_size_bytes_max: int = 0
+    ) -> None:
         self._is_copy = is_copy
         self._compressed = b""
         """The only record, if it fits only in this form."""
         self.compression = compression
+        self.plain_size_bytes_max = plain_size_bytes_max
         self.size_bytes_max = size_bytes_max
         self.record_count = 0
         self._base_timestamp_ms = -1
@@ -230,7 +234,7 @@ class BatchBuilder:
             if self._compressed:
                 records = (self._compressed,)
                 attributes |= Compression.ZSTD
-            elif self.compression is not Compression.NONE:
+            elif self.compression is not Compression.NONE and self.size_bytes > self.plain_size_bytes_max:
                 plain = b"".join(records)
                 compressed = compress(self.compression, plain)
                 is_smaller = len(compressed) < len(plain)

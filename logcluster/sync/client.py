@@ -169,7 +169,8 @@ class BlockingClient(BlockingContext, of=_Client):
         acks: Acks = "all",
         linger_ms: int = 2,
         batch_size_bytes: int = 512 * 1024,
-        compression: str = "zstd",
+        compression: str | None = None,
+        partitioner: str | None = None,
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
@@ -187,7 +188,8 @@ class BlockingClient(BlockingContext, of=_Client):
         acks: Acks = "all",
         linger_ms: int = 2,
         batch_size_bytes: int = 512 * 1024,
-        compression: str = "zstd",
+        compression: str | None = None,
+        partitioner: str | None = None,
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
@@ -205,7 +207,8 @@ class BlockingClient(BlockingContext, of=_Client):
         acks: Acks = "all",
         linger_ms: int = 2,
         batch_size_bytes: int = 512 * 1024,
-        compression: str = "zstd",
+        compression: str | None = None,
+        partitioner: str | None = None,
         buffer_size_bytes: int = 64 * 1024 * 1024,
         delivery_timeout_ms: int = 120_000,
         idempotent: bool | None = None,
@@ -224,7 +227,11 @@ class BlockingClient(BlockingContext, of=_Client):
                 (up to 60,000). A record is sent immediately if nothing is in flight.
             batch_size_bytes: The maximum size of a batch before compression. A larger record gets its own batch. The
                 topic's `max.message.bytes` limits the size that is sent.
-            compression: `"zstd"`, `"lz4"`, `"snappy"`, `"gzip"` or `"none"`. Small batches are not compressed.
+            compression: `"zstd"`, `"lz4"`, `"snappy"`, `"gzip"` or `"none"`. Defaults to the topic's
+                `compression.type`. Without one, only a batch above the topic's size limit is compressed, with gzip.
+                Small batches are never compressed.
+            partitioner: How keys map to partitions: `"murmur2"` as in Kafka's Java client, `"crc32"` as in librdkafka,
+                or `"fnv1a"` as in sarama. Defaults to the topic's `partitioner`, or else murmur2.
             buffer_size_bytes: The maximum total size of unacknowledged records. When the buffer is full, `send` and
                 `send_many` wait, and `send_nowait` raises `BufferFull`.
             delivery_timeout_ms: How long the producer tries to deliver a record, in milliseconds and including retries
@@ -252,6 +259,7 @@ class BlockingClient(BlockingContext, of=_Client):
                     linger_ms=linger_ms,
                     batch_size_bytes=batch_size_bytes,
                     compression=compression,
+                    partitioner=partitioner,
                     buffer_size_bytes=buffer_size_bytes,
                     delivery_timeout_ms=delivery_timeout_ms,
                     idempotent=idempotent,

@@ -593,9 +593,11 @@ type Topic struct {
 	// The codec that producers should use by default: the topic's `compression.type`. Empty if that is `producer`.
 	Compression string `protobuf:"bytes,8,opt,name=compression,proto3" json:"compression,omitempty"`
 	// How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`.
-	Partitioner   string `protobuf:"bytes,9,opt,name=partitioner,proto3" json:"partitioner,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Partitioner string `protobuf:"bytes,9,opt,name=partitioner,proto3" json:"partitioner,omitempty"`
+	// The topic's `max.message.bytes`. Zero from brokers before 0.14.
+	MaxMessageBytes int32 `protobuf:"varint,10,opt,name=max_message_bytes,json=maxMessageBytes,proto3" json:"max_message_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Topic) Reset() {
@@ -689,6 +691,13 @@ func (x *Topic) GetPartitioner() string {
 		return x.Partitioner
 	}
 	return ""
+}
+
+func (x *Topic) GetMaxMessageBytes() int32 {
+	if x != nil {
+		return x.MaxMessageBytes
+	}
+	return 0
 }
 
 type Partition struct {
@@ -1435,7 +1444,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\tgrpc_port\x18\x02 \x01(\x05R\bgrpcPort\x12\x1b\n" +
 	"\tlane_port\x18\x03 \x01(\x05R\blanePort\x12\x1d\n" +
 	"\n" +
-	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\xb7\x02\n" +
+	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\xe3\x02\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1a\n" +
@@ -1447,7 +1456,9 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\tread_only\x18\x06 \x01(\bR\breadOnly\x12\x16\n" +
 	"\x06tiered\x18\a \x01(\bR\x06tiered\x12 \n" +
 	"\vcompression\x18\b \x01(\tR\vcompression\x12 \n" +
-	"\vpartitioner\x18\t \x01(\tR\vpartitioner\"\x82\x03\n" +
+	"\vpartitioner\x18\t \x01(\tR\vpartitioner\x12*\n" +
+	"\x11max_message_bytes\x18\n" +
+	" \x01(\x05R\x0fmaxMessageBytes\"\x82\x03\n" +
 	"\tPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12 \n" +
 	"\tleader_id\x18\x02 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12!\n" +

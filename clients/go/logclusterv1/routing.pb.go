@@ -1109,6 +1109,96 @@ func (*UnbindResponse) Descriptor() ([]byte, []int) {
 	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{23}
 }
 
+type ChangePoliciesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// To create or replace.
+	Stored []*PolicyEntry `protobuf:"bytes,1,rep,name=stored,proto3" json:"stored,omitempty"`
+	// Only virtual_host, name and is_operator are read.
+	Deleted       []*PolicyEntry `protobuf:"bytes,2,rep,name=deleted,proto3" json:"deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangePoliciesRequest) Reset() {
+	*x = ChangePoliciesRequest{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangePoliciesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangePoliciesRequest) ProtoMessage() {}
+
+func (x *ChangePoliciesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangePoliciesRequest.ProtoReflect.Descriptor instead.
+func (*ChangePoliciesRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ChangePoliciesRequest) GetStored() []*PolicyEntry {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *ChangePoliciesRequest) GetDeleted() []*PolicyEntry {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
+type ChangePoliciesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangePoliciesResponse) Reset() {
+	*x = ChangePoliciesResponse{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangePoliciesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangePoliciesResponse) ProtoMessage() {}
+
+func (x *ChangePoliciesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangePoliciesResponse.ProtoReflect.Descriptor instead.
+func (*ChangePoliciesResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{25}
+}
+
 type ListConnectionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1117,7 +1207,7 @@ type ListConnectionsRequest struct {
 
 func (x *ListConnectionsRequest) Reset() {
 	*x = ListConnectionsRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1219,7 @@ func (x *ListConnectionsRequest) String() string {
 func (*ListConnectionsRequest) ProtoMessage() {}
 
 func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1232,7 @@ func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{24}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{26}
 }
 
 // A client's connection to a listener.
@@ -1174,7 +1264,7 @@ type ListenerConnection struct {
 
 func (x *ListenerConnection) Reset() {
 	*x = ListenerConnection{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1186,7 +1276,7 @@ func (x *ListenerConnection) String() string {
 func (*ListenerConnection) ProtoMessage() {}
 
 func (x *ListenerConnection) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1199,7 +1289,7 @@ func (x *ListenerConnection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenerConnection.ProtoReflect.Descriptor instead.
 func (*ListenerConnection) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{25}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListenerConnection) GetBrokerId() int32 {
@@ -1323,7 +1413,7 @@ type ListConnectionsResponse struct {
 
 func (x *ListConnectionsResponse) Reset() {
 	*x = ListConnectionsResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1425,7 @@ func (x *ListConnectionsResponse) String() string {
 func (*ListConnectionsResponse) ProtoMessage() {}
 
 func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1438,7 @@ func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*ListConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{26}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListConnectionsResponse) GetConnections() []*ListenerConnection {
@@ -1369,7 +1459,7 @@ type CloseConnectionRequest struct {
 
 func (x *CloseConnectionRequest) Reset() {
 	*x = CloseConnectionRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1471,7 @@ func (x *CloseConnectionRequest) String() string {
 func (*CloseConnectionRequest) ProtoMessage() {}
 
 func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1484,7 @@ func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConnectionRequest.ProtoReflect.Descriptor instead.
 func (*CloseConnectionRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{27}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CloseConnectionRequest) GetConnectionId() uint64 {
@@ -1419,7 +1509,7 @@ type CloseConnectionResponse struct {
 
 func (x *CloseConnectionResponse) Reset() {
 	*x = CloseConnectionResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1431,7 +1521,7 @@ func (x *CloseConnectionResponse) String() string {
 func (*CloseConnectionResponse) ProtoMessage() {}
 
 func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1444,7 +1534,7 @@ func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConnectionResponse.ProtoReflect.Descriptor instead.
 func (*CloseConnectionResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{30}
 }
 
 var File_logcluster_v1_routing_proto protoreflect.FileDescriptor
@@ -1506,7 +1596,11 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\fBindResponse\"F\n" +
 	"\rUnbindRequest\x125\n" +
 	"\abinding\x18\x01 \x01(\v2\x1b.logcluster.v1.BindingEntryR\abinding\"\x10\n" +
-	"\x0eUnbindResponse\"\x18\n" +
+	"\x0eUnbindResponse\"\x81\x01\n" +
+	"\x15ChangePoliciesRequest\x122\n" +
+	"\x06stored\x18\x01 \x03(\v2\x1a.logcluster.v1.PolicyEntryR\x06stored\x124\n" +
+	"\adeleted\x18\x02 \x03(\v2\x1a.logcluster.v1.PolicyEntryR\adeleted\"\x18\n" +
+	"\x16ChangePoliciesResponse\"\x18\n" +
 	"\x16ListConnectionsRequest\"\x9c\x04\n" +
 	"\x12ListenerConnection\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12#\n" +
@@ -1532,7 +1626,8 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\x16CloseConnectionRequest\x12#\n" +
 	"\rconnection_id\x18\x01 \x01(\x04R\fconnectionId\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x19\n" +
-	"\x17CloseConnectionResponse2\xd8\t\n" +
+	"\x17CloseConnectionResponse2\xb7\n" +
+	"\n" +
 	"\x0eRoutingService\x12b\n" +
 	"\x0fListDefinitions\x12%.logcluster.v1.ListDefinitionsRequest\x1a&.logcluster.v1.ListDefinitionsResponse0\x01\x12T\n" +
 	"\vCountQueues\x12!.logcluster.v1.CountQueuesRequest\x1a\".logcluster.v1.CountQueuesResponse\x12f\n" +
@@ -1544,7 +1639,8 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\x10DeleteNamedQueue\x12&.logcluster.v1.DeleteNamedQueueRequest\x1a'.logcluster.v1.DeleteNamedQueueResponse\x12`\n" +
 	"\x0fPurgeNamedQueue\x12%.logcluster.v1.PurgeNamedQueueRequest\x1a&.logcluster.v1.PurgeNamedQueueResponse\x12?\n" +
 	"\x04Bind\x12\x1a.logcluster.v1.BindRequest\x1a\x1b.logcluster.v1.BindResponse\x12E\n" +
-	"\x06Unbind\x12\x1c.logcluster.v1.UnbindRequest\x1a\x1d.logcluster.v1.UnbindResponse\x12b\n" +
+	"\x06Unbind\x12\x1c.logcluster.v1.UnbindRequest\x1a\x1d.logcluster.v1.UnbindResponse\x12]\n" +
+	"\x0eChangePolicies\x12$.logcluster.v1.ChangePoliciesRequest\x1a%.logcluster.v1.ChangePoliciesResponse\x12b\n" +
 	"\x0fListConnections\x12%.logcluster.v1.ListConnectionsRequest\x1a&.logcluster.v1.ListConnectionsResponse0\x01\x12`\n" +
 	"\x0fCloseConnection\x12%.logcluster.v1.CloseConnectionRequest\x1a&.logcluster.v1.CloseConnectionResponseB\xa2\x01\n" +
 	"\x11com.logcluster.v1B\fRoutingProtoP\x01Z*logcluster.example/clients/go/logclusterv1\xa2\x02\x03LXX\xaa\x02\rLogcluster.V1\xca\x02\rLogcluster\\V1\xe2\x02\x19Logcluster\\V1\\GPBMetadata\xea\x02\x0eLogcluster::V1b\x06proto3"
@@ -1561,7 +1657,7 @@ func file_logcluster_v1_routing_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_routing_proto_rawDescData
 }
 
-var file_logcluster_v1_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_logcluster_v1_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_logcluster_v1_routing_proto_goTypes = []any{
 	(*ListDefinitionsRequest)(nil),    // 0: logcluster.v1.ListDefinitionsRequest
 	(*ListDefinitionsResponse)(nil),   // 1: logcluster.v1.ListDefinitionsResponse
@@ -1587,61 +1683,68 @@ var file_logcluster_v1_routing_proto_goTypes = []any{
 	(*BindResponse)(nil),              // 21: logcluster.v1.BindResponse
 	(*UnbindRequest)(nil),             // 22: logcluster.v1.UnbindRequest
 	(*UnbindResponse)(nil),            // 23: logcluster.v1.UnbindResponse
-	(*ListConnectionsRequest)(nil),    // 24: logcluster.v1.ListConnectionsRequest
-	(*ListenerConnection)(nil),        // 25: logcluster.v1.ListenerConnection
-	(*ListConnectionsResponse)(nil),   // 26: logcluster.v1.ListConnectionsResponse
-	(*CloseConnectionRequest)(nil),    // 27: logcluster.v1.CloseConnectionRequest
-	(*CloseConnectionResponse)(nil),   // 28: logcluster.v1.CloseConnectionResponse
-	(*RoutingDefinitions)(nil),        // 29: logcluster.v1.RoutingDefinitions
-	(*ErrorDetail)(nil),               // 30: logcluster.v1.ErrorDetail
-	(*ExchangeEntry)(nil),             // 31: logcluster.v1.ExchangeEntry
-	(*QueueEntry)(nil),                // 32: logcluster.v1.QueueEntry
-	(*BindingEntry)(nil),              // 33: logcluster.v1.BindingEntry
+	(*ChangePoliciesRequest)(nil),     // 24: logcluster.v1.ChangePoliciesRequest
+	(*ChangePoliciesResponse)(nil),    // 25: logcluster.v1.ChangePoliciesResponse
+	(*ListConnectionsRequest)(nil),    // 26: logcluster.v1.ListConnectionsRequest
+	(*ListenerConnection)(nil),        // 27: logcluster.v1.ListenerConnection
+	(*ListConnectionsResponse)(nil),   // 28: logcluster.v1.ListConnectionsResponse
+	(*CloseConnectionRequest)(nil),    // 29: logcluster.v1.CloseConnectionRequest
+	(*CloseConnectionResponse)(nil),   // 30: logcluster.v1.CloseConnectionResponse
+	(*RoutingDefinitions)(nil),        // 31: logcluster.v1.RoutingDefinitions
+	(*ErrorDetail)(nil),               // 32: logcluster.v1.ErrorDetail
+	(*ExchangeEntry)(nil),             // 33: logcluster.v1.ExchangeEntry
+	(*QueueEntry)(nil),                // 34: logcluster.v1.QueueEntry
+	(*BindingEntry)(nil),              // 35: logcluster.v1.BindingEntry
+	(*PolicyEntry)(nil),               // 36: logcluster.v1.PolicyEntry
 }
 var file_logcluster_v1_routing_proto_depIdxs = []int32{
-	29, // 0: logcluster.v1.ListDefinitionsResponse.definitions:type_name -> logcluster.v1.RoutingDefinitions
+	31, // 0: logcluster.v1.ListDefinitionsResponse.definitions:type_name -> logcluster.v1.RoutingDefinitions
 	2,  // 1: logcluster.v1.CountQueuesRequest.queues:type_name -> logcluster.v1.QueueName
-	30, // 2: logcluster.v1.QueueCount.error:type_name -> logcluster.v1.ErrorDetail
+	32, // 2: logcluster.v1.QueueCount.error:type_name -> logcluster.v1.ErrorDetail
 	4,  // 3: logcluster.v1.CountQueuesResponse.counts:type_name -> logcluster.v1.QueueCount
-	31, // 4: logcluster.v1.DeclareExchangeRequest.exchange:type_name -> logcluster.v1.ExchangeEntry
-	32, // 5: logcluster.v1.DeclareNamedQueueRequest.queue:type_name -> logcluster.v1.QueueEntry
-	32, // 6: logcluster.v1.DeclareNamedQueueResponse.queue:type_name -> logcluster.v1.QueueEntry
+	33, // 4: logcluster.v1.DeclareExchangeRequest.exchange:type_name -> logcluster.v1.ExchangeEntry
+	34, // 5: logcluster.v1.DeclareNamedQueueRequest.queue:type_name -> logcluster.v1.QueueEntry
+	34, // 6: logcluster.v1.DeclareNamedQueueResponse.queue:type_name -> logcluster.v1.QueueEntry
 	2,  // 7: logcluster.v1.DeleteNamedQueueRequest.queue:type_name -> logcluster.v1.QueueName
 	2,  // 8: logcluster.v1.PurgeNamedQueueRequest.queue:type_name -> logcluster.v1.QueueName
-	33, // 9: logcluster.v1.BindRequest.binding:type_name -> logcluster.v1.BindingEntry
-	33, // 10: logcluster.v1.UnbindRequest.binding:type_name -> logcluster.v1.BindingEntry
-	25, // 11: logcluster.v1.ListConnectionsResponse.connections:type_name -> logcluster.v1.ListenerConnection
-	0,  // 12: logcluster.v1.RoutingService.ListDefinitions:input_type -> logcluster.v1.ListDefinitionsRequest
-	3,  // 13: logcluster.v1.RoutingService.CountQueues:input_type -> logcluster.v1.CountQueuesRequest
-	6,  // 14: logcluster.v1.RoutingService.CreateVirtualHost:input_type -> logcluster.v1.CreateVirtualHostRequest
-	8,  // 15: logcluster.v1.RoutingService.DeleteVirtualHost:input_type -> logcluster.v1.DeleteVirtualHostRequest
-	10, // 16: logcluster.v1.RoutingService.DeclareExchange:input_type -> logcluster.v1.DeclareExchangeRequest
-	12, // 17: logcluster.v1.RoutingService.DeleteExchange:input_type -> logcluster.v1.DeleteExchangeRequest
-	14, // 18: logcluster.v1.RoutingService.DeclareNamedQueue:input_type -> logcluster.v1.DeclareNamedQueueRequest
-	16, // 19: logcluster.v1.RoutingService.DeleteNamedQueue:input_type -> logcluster.v1.DeleteNamedQueueRequest
-	18, // 20: logcluster.v1.RoutingService.PurgeNamedQueue:input_type -> logcluster.v1.PurgeNamedQueueRequest
-	20, // 21: logcluster.v1.RoutingService.Bind:input_type -> logcluster.v1.BindRequest
-	22, // 22: logcluster.v1.RoutingService.Unbind:input_type -> logcluster.v1.UnbindRequest
-	24, // 23: logcluster.v1.RoutingService.ListConnections:input_type -> logcluster.v1.ListConnectionsRequest
-	27, // 24: logcluster.v1.RoutingService.CloseConnection:input_type -> logcluster.v1.CloseConnectionRequest
-	1,  // 25: logcluster.v1.RoutingService.ListDefinitions:output_type -> logcluster.v1.ListDefinitionsResponse
-	5,  // 26: logcluster.v1.RoutingService.CountQueues:output_type -> logcluster.v1.CountQueuesResponse
-	7,  // 27: logcluster.v1.RoutingService.CreateVirtualHost:output_type -> logcluster.v1.CreateVirtualHostResponse
-	9,  // 28: logcluster.v1.RoutingService.DeleteVirtualHost:output_type -> logcluster.v1.DeleteVirtualHostResponse
-	11, // 29: logcluster.v1.RoutingService.DeclareExchange:output_type -> logcluster.v1.DeclareExchangeResponse
-	13, // 30: logcluster.v1.RoutingService.DeleteExchange:output_type -> logcluster.v1.DeleteExchangeResponse
-	15, // 31: logcluster.v1.RoutingService.DeclareNamedQueue:output_type -> logcluster.v1.DeclareNamedQueueResponse
-	17, // 32: logcluster.v1.RoutingService.DeleteNamedQueue:output_type -> logcluster.v1.DeleteNamedQueueResponse
-	19, // 33: logcluster.v1.RoutingService.PurgeNamedQueue:output_type -> logcluster.v1.PurgeNamedQueueResponse
-	21, // 34: logcluster.v1.RoutingService.Bind:output_type -> logcluster.v1.BindResponse
-	23, // 35: logcluster.v1.RoutingService.Unbind:output_type -> logcluster.v1.UnbindResponse
-	26, // 36: logcluster.v1.RoutingService.ListConnections:output_type -> logcluster.v1.ListConnectionsResponse
-	28, // 37: logcluster.v1.RoutingService.CloseConnection:output_type -> logcluster.v1.CloseConnectionResponse
-	25, // [25:38] is the sub-list for method output_type
-	12, // [12:25] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	35, // 9: logcluster.v1.BindRequest.binding:type_name -> logcluster.v1.BindingEntry
+	35, // 10: logcluster.v1.UnbindRequest.binding:type_name -> logcluster.v1.BindingEntry
+	36, // 11: logcluster.v1.ChangePoliciesRequest.stored:type_name -> logcluster.v1.PolicyEntry
+	36, // 12: logcluster.v1.ChangePoliciesRequest.deleted:type_name -> logcluster.v1.PolicyEntry
+	27, // 13: logcluster.v1.ListConnectionsResponse.connections:type_name -> logcluster.v1.ListenerConnection
+	0,  // 14: logcluster.v1.RoutingService.ListDefinitions:input_type -> logcluster.v1.ListDefinitionsRequest
+	3,  // 15: logcluster.v1.RoutingService.CountQueues:input_type -> logcluster.v1.CountQueuesRequest
+	6,  // 16: logcluster.v1.RoutingService.CreateVirtualHost:input_type -> logcluster.v1.CreateVirtualHostRequest
+	8,  // 17: logcluster.v1.RoutingService.DeleteVirtualHost:input_type -> logcluster.v1.DeleteVirtualHostRequest
+	10, // 18: logcluster.v1.RoutingService.DeclareExchange:input_type -> logcluster.v1.DeclareExchangeRequest
+	12, // 19: logcluster.v1.RoutingService.DeleteExchange:input_type -> logcluster.v1.DeleteExchangeRequest
+	14, // 20: logcluster.v1.RoutingService.DeclareNamedQueue:input_type -> logcluster.v1.DeclareNamedQueueRequest
+	16, // 21: logcluster.v1.RoutingService.DeleteNamedQueue:input_type -> logcluster.v1.DeleteNamedQueueRequest
+	18, // 22: logcluster.v1.RoutingService.PurgeNamedQueue:input_type -> logcluster.v1.PurgeNamedQueueRequest
+	20, // 23: logcluster.v1.RoutingService.Bind:input_type -> logcluster.v1.BindRequest
+	22, // 24: logcluster.v1.RoutingService.Unbind:input_type -> logcluster.v1.UnbindRequest
+	24, // 25: logcluster.v1.RoutingService.ChangePolicies:input_type -> logcluster.v1.ChangePoliciesRequest
+	26, // 26: logcluster.v1.RoutingService.ListConnections:input_type -> logcluster.v1.ListConnectionsRequest
+	29, // 27: logcluster.v1.RoutingService.CloseConnection:input_type -> logcluster.v1.CloseConnectionRequest
+	1,  // 28: logcluster.v1.RoutingService.ListDefinitions:output_type -> logcluster.v1.ListDefinitionsResponse
+	5,  // 29: logcluster.v1.RoutingService.CountQueues:output_type -> logcluster.v1.CountQueuesResponse
+	7,  // 30: logcluster.v1.RoutingService.CreateVirtualHost:output_type -> logcluster.v1.CreateVirtualHostResponse
+	9,  // 31: logcluster.v1.RoutingService.DeleteVirtualHost:output_type -> logcluster.v1.DeleteVirtualHostResponse
+	11, // 32: logcluster.v1.RoutingService.DeclareExchange:output_type -> logcluster.v1.DeclareExchangeResponse
+	13, // 33: logcluster.v1.RoutingService.DeleteExchange:output_type -> logcluster.v1.DeleteExchangeResponse
+	15, // 34: logcluster.v1.RoutingService.DeclareNamedQueue:output_type -> logcluster.v1.DeclareNamedQueueResponse
+	17, // 35: logcluster.v1.RoutingService.DeleteNamedQueue:output_type -> logcluster.v1.DeleteNamedQueueResponse
+	19, // 36: logcluster.v1.RoutingService.PurgeNamedQueue:output_type -> logcluster.v1.PurgeNamedQueueResponse
+	21, // 37: logcluster.v1.RoutingService.Bind:output_type -> logcluster.v1.BindResponse
+	23, // 38: logcluster.v1.RoutingService.Unbind:output_type -> logcluster.v1.UnbindResponse
+	25, // 39: logcluster.v1.RoutingService.ChangePolicies:output_type -> logcluster.v1.ChangePoliciesResponse
+	28, // 40: logcluster.v1.RoutingService.ListConnections:output_type -> logcluster.v1.ListConnectionsResponse
+	30, // 41: logcluster.v1.RoutingService.CloseConnection:output_type -> logcluster.v1.CloseConnectionResponse
+	28, // [28:42] is the sub-list for method output_type
+	14, // [14:28] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_routing_proto_init() }
@@ -1658,7 +1761,7 @@ func file_logcluster_v1_routing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_routing_proto_rawDesc), len(file_logcluster_v1_routing_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -30,6 +30,7 @@ const (
 	RoutingService_PurgeNamedQueue_FullMethodName   = "/logcluster.v1.RoutingService/PurgeNamedQueue"
 	RoutingService_Bind_FullMethodName              = "/logcluster.v1.RoutingService/Bind"
 	RoutingService_Unbind_FullMethodName            = "/logcluster.v1.RoutingService/Unbind"
+	RoutingService_ChangePolicies_FullMethodName    = "/logcluster.v1.RoutingService/ChangePolicies"
 	RoutingService_ListConnections_FullMethodName   = "/logcluster.v1.RoutingService/ListConnections"
 	RoutingService_CloseConnection_FullMethodName   = "/logcluster.v1.RoutingService/CloseConnection"
 )
@@ -60,6 +61,8 @@ type RoutingServiceClient interface {
 	PurgeNamedQueue(ctx context.Context, in *PurgeNamedQueueRequest, opts ...grpc.CallOption) (*PurgeNamedQueueResponse, error)
 	Bind(ctx context.Context, in *BindRequest, opts ...grpc.CallOption) (*BindResponse, error)
 	Unbind(ctx context.Context, in *UnbindRequest, opts ...grpc.CallOption) (*UnbindResponse, error)
+	// Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
+	ChangePolicies(ctx context.Context, in *ChangePoliciesRequest, opts ...grpc.CallOption) (*ChangePoliciesResponse, error)
 	// Streams the connections of the broker that is asked.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListConnectionsResponse], error)
 	// Closes a connection of the broker that is asked. Fails with NotFound if there is none.
@@ -193,6 +196,16 @@ func (c *routingServiceClient) Unbind(ctx context.Context, in *UnbindRequest, op
 	return out, nil
 }
 
+func (c *routingServiceClient) ChangePolicies(ctx context.Context, in *ChangePoliciesRequest, opts ...grpc.CallOption) (*ChangePoliciesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangePoliciesResponse)
+	err := c.cc.Invoke(ctx, RoutingService_ChangePolicies_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *routingServiceClient) ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListConnectionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &RoutingService_ServiceDesc.Streams[1], RoutingService_ListConnections_FullMethodName, cOpts...)
@@ -248,6 +261,8 @@ type RoutingServiceServer interface {
 	PurgeNamedQueue(context.Context, *PurgeNamedQueueRequest) (*PurgeNamedQueueResponse, error)
 	Bind(context.Context, *BindRequest) (*BindResponse, error)
 	Unbind(context.Context, *UnbindRequest) (*UnbindResponse, error)
+	// Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
+	ChangePolicies(context.Context, *ChangePoliciesRequest) (*ChangePoliciesResponse, error)
 	// Streams the connections of the broker that is asked.
 	ListConnections(*ListConnectionsRequest, grpc.ServerStreamingServer[ListConnectionsResponse]) error
 	// Closes a connection of the broker that is asked. Fails with NotFound if there is none.
@@ -294,6 +309,9 @@ func (UnimplementedRoutingServiceServer) Bind(context.Context, *BindRequest) (*B
 }
 func (UnimplementedRoutingServiceServer) Unbind(context.Context, *UnbindRequest) (*UnbindResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Unbind not implemented")
+}
+func (UnimplementedRoutingServiceServer) ChangePolicies(context.Context, *ChangePoliciesRequest) (*ChangePoliciesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangePolicies not implemented")
 }
 func (UnimplementedRoutingServiceServer) ListConnections(*ListConnectionsRequest, grpc.ServerStreamingServer[ListConnectionsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListConnections not implemented")
@@ -513,6 +531,24 @@ func _RoutingService_Unbind_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RoutingService_ChangePolicies_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangePoliciesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RoutingServiceServer).ChangePolicies(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RoutingService_ChangePolicies_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RoutingServiceServer).ChangePolicies(ctx, req.(*ChangePoliciesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _RoutingService_ListConnections_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ListConnectionsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -588,6 +624,10 @@ var RoutingService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Unbind",
 			Handler:    _RoutingService_Unbind_Handler,
+		},
+		{
+			MethodName: "ChangePolicies",
+			Handler:    _RoutingService_ChangePolicies_Handler,
 		},
 		{
 			MethodName: "CloseConnection",

@@ -22,7 +22,7 @@ from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.topics import TopicMap, check_name
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import InvalidTopic, LogClusterError, TopicAlreadyExists
-from logcluster.model.hashing import murmur2
+from logcluster.model.hashing import DEFAULT_PARTITIONER, PARTITIONERS
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.scope import TaskScope
 
@@ -144,14 +144,14 @@ class LogTopics:
         self._cached_count = 0
 
     def route(self, name: bytes) -> Route:
-        """Find the partition for an MQTT topic, as Kafka's clients would for that key.
+        """Find the partition for an MQTT topic, as a producer would for that key.
 
         Raises:
             MqttError: the name is not valid, or its log topic does not exist.
         """
         check_name(name)
         topic = self.map.topic_for(name)
-        target = self.partition(topic, murmur2(name) & 0x7FFFFFFF)
+        target = self.partition(topic, self._hash(topic, name))
         if target is None:
             raise MqttError(Reason.SERVER_UNAVAILABLE, f"topic {topic!r} does not exist; see the broker's log")
         if self._cached_count >= CACHED_ROUTES_MAX:
@@ -165,7 +165,11 @@ class LogTopics:
         if (topic := self.map.topic_for(message.key)) == message.topic:
             return message
         count = self._environment.shard_count(topic) or self._environment.settings().partitions
-        return message._replace(topic=topic, partition=(murmur2(message.key) & 0x7FFFFFFF) % count)
+        return message._replace(topic=topic, partition=self._hash(topic, message.key) % count)
+
+    def _hash(self, name: str, key: bytes) -> int:
+        topic = self._environment.metadata.image.topic_by_name(name)
+        return PARTITIONERS[DEFAULT_PARTITIONER if topic is None else topic.settings.partitioner](key)
 
     def partition(self, name: str, number: int) -> LogPartition | None:
         """Return a topic's partition with this number modulo the count, or None if the topic does not exist."""

@@ -31,7 +31,7 @@ from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 from logcluster.model.queues import DeadLetterBatch, QueuePartitionKey, QueueRecordState
 from logcluster.record.builder import Record, build_batch
-from logcluster.record.compression import Compression
+from logcluster.record.compression import PORTABLE_CODEC
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.expiry import expiry_of
 from logcluster.record.header_filter import HeaderFilter
@@ -244,7 +244,7 @@ class DeadLetterCopier:
         offset = sizes[0][0]
         try:
             letters = await self._letters([states[offset]], target.topic)
-            batch = await self._disk.run(lambda: build_batch(letters, compression=Compression.LZ4, is_copy=True))
+            batch = await self._disk.run(lambda: build_batch(letters, compression=PORTABLE_CODEC, is_copy=True))
             if len(batch) > target.size_bytes_max:
                 raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=target.size_bytes_max)
         except MessageTooLarge as error:
@@ -287,7 +287,7 @@ class DeadLetterCopier:
         data = await self._disk.run(
             lambda: build_batch(
                 letters,
-                compression=Compression.LZ4,
+                compression=PORTABLE_CODEC,
                 producer_id=batch.producer_id,
                 producer_epoch=batch.producer_epoch,
                 base_sequence=batch.base_sequence,

@@ -15,7 +15,7 @@ from logcluster.model.errors import InvalidRecord, MessageTooLarge
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import build_batch
-from logcluster.record.compression import Compression
+from logcluster.record.compression import codec_for_topic
 from logcluster.record.header import read_header
 from logcluster.record.steps import BatchRecords
 from logcluster.record.timestamps import check_times, times_in_header
@@ -75,10 +75,11 @@ def _check_records(batches: list[tuple[PreparedBatch, TopicConfig]]) -> None:
             # The commit splits and compresses batches, so only a record that is too large on its own is refused.
             alone = [(record.timestamp, record.key, record.value, record.headers)]
             size_bytes_max = config.max_message_bytes
+            codec = codec_for_topic(config.compression_type, size_bytes_max).codec
             if (
                 len(item.batch) > size_bytes_max
                 and len(build_batch(alone)) > size_bytes_max
-                and (size_bytes := len(build_batch(alone, compression=Compression.ZSTD))) > size_bytes_max
+                and (size_bytes := len(build_batch(alone, compression=codec))) > size_bytes_max
             ):
                 raise MessageTooLarge(
                     f"a record has {size_bytes} bytes, but topic {item.topic!r} accepts at most {size_bytes_max}",

@@ -48,7 +48,7 @@ from logcluster.model.probes import probe
 from logcluster.model.transactions import is_token
 from logcluster.record.batch import BatchHeader, validate_batch
 from logcluster.record.builder import BatchBuilder
-from logcluster.record.compression import Compression
+from logcluster.record.compression import Compression, codec_for_topic
 from logcluster.record.header import TRANSACTIONAL_FLAG
 from logcluster.record.header_filter import HeaderFilter
 from logcluster.record.steps import KeyWatch
@@ -60,14 +60,6 @@ from logcluster.runtime.step_runner import run_in_turns
 
 _WRITE_TOPIC: Final = Operation.WRITE_TOPIC
 """A member of an enum takes long to look up."""
-_COMPRESSION_OF_PACKED: Final = {
-    "producer": Compression.ZSTD,
-    "none": Compression.NONE,
-    "gzip": Compression.GZIP,
-    "snappy": Compression.SNAPPY,
-    "lz4": Compression.LZ4,
-    "zstd": Compression.ZSTD,
-}
 
 
 BRIEF_RECORDS_MAX: Final = 64
@@ -451,8 +443,8 @@ class ProduceHandler:
         return await self._checks.check(batch, self._validate(batch, replica), watch_keys(replica))
 
     def _builder(self, replica: Replica) -> BatchBuilder:
-        compression = _COMPRESSION_OF_PACKED[replica.config.compression_type]
-        return BatchBuilder(compression=compression, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+        codec, plain_bytes = codec_for_topic(replica.config.compression_type, replica.config.max_message_bytes)
+        return BatchBuilder(compression=codec, size_bytes_max=BATCH_SIZE_BYTES_MAX, plain_size_bytes_max=plain_bytes)
 
 
 def _build(builder: BatchBuilder, producer: ProducerSequence) -> bytes:

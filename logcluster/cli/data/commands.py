@@ -114,7 +114,17 @@ AcksOption = Annotated[
     ),
 ]
 CompressionOption = Annotated[
-    CompressionChoice | None, typer.Option("-z", "--compression", help="Compression codec. [default: zstd]")
+    CompressionChoice | None,
+    typer.Option("-z", "--compression", help="Compression codec. [default: the topic's, or none]"),
+]
+PartitionerOption = Annotated[
+    str | None,
+    typer.Option(
+        "--partitioner",
+        metavar="NAME",
+        help="How keys map to partitions: murmur2 (as in Kafka's Java client), crc32 (librdkafka, kcat) or fnv1a "
+        "(sarama). [default: the topic's, or murmur2]",
+    ),
 ]
 KeepPartitionsOption = Annotated[
     bool,
@@ -174,6 +184,7 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     raw: RawOption = False,
     acks: AcksOption = "all",
     compression: CompressionOption = None,
+    partitioner: PartitionerOption = None,
     partition: PartitionOption = None,
     keep_partitions: KeepPartitionsOption = False,
     delay: DelayOption = None,
@@ -194,6 +205,8 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     producer: dict[str, Any] = {"acks": acks_option(acks)}
     if compression is not None:
         producer["compression"] = compression.value
+    if partitioner is not None:
+        producer["partitioner"] = partitioner
     notices = Notices(settings)
     read_record = record_reader(
         input_format,

@@ -8,6 +8,7 @@ Groups, queues, routing, MQTT, schedules and transactions have their own classes
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from logcluster.client.admin import (
@@ -50,6 +51,7 @@ from logcluster.client.option_names import explains_options
 from logcluster.client.records import Point
 from logcluster.model.balance import BalancePlan, BalanceStatus
 from logcluster.model.errors import (
+    LogClusterError,
     UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
@@ -213,6 +215,15 @@ class Admin:
             topic=name, set=set_values, unset=unset_keys, validate_only=validate_only
         )
         await self._calls.ask(lambda stubs: stubs.admin.AlterTopicConfig, request)
+        if {*set_values, *unset_keys} & {"compression.type", "max.message.bytes", "partitioner"}:
+            await self._refresh_producers(name)
+
+    async def _refresh_producers(self, topic: str) -> None:
+        """Let this client's producers follow a change at once. The change itself has succeeded."""
+        if self._context.cache.topic_id(topic):
+            self._context.metadata.add_topics(topic)
+            with suppress(LogClusterError):
+                await self._context.metadata.refresh()
 
     async def describe_config(self, name: str) -> dict[str, ConfigValue]:
         """Return all settings of a topic by key, including defaults.

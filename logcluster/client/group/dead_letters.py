@@ -13,7 +13,6 @@ from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.tracebacks import format_traceback
 from logcluster.model.errors import MessageTooLarge
 from logcluster.model.limits import KIB, MIB
-from logcluster.record.compression import Compression
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.expiry import expiry_of
 from logcluster.runtime.clock import Clock
@@ -24,7 +23,7 @@ PRODUCER_OPTIONS: Final = AccumulatorOptions(
     linger_ms=0,
     delivery_timeout_ms=120_000,
     max_in_flight=1,
-    compression=Compression.LZ4,
+    compression=None,
     is_idempotent=True,
 )
 

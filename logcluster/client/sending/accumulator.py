@@ -48,7 +48,7 @@ from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, SEQUENCE_MAX
 from logcluster.model.probes import probe
 from logcluster.record.builder import BatchBuilder
-from logcluster.record.compression import Compression
+from logcluster.record.compression import CodecChoice, Compression
 
 PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 _RESETS_PER_BATCH_MAX: Final = 3
@@ -66,8 +66,10 @@ class AccumulatorOptions:
     linger_ms: int
     delivery_timeout_ms: int
     max_in_flight: int
-    compression: Compression
+    compression: Compression | None
+    """None follows each topic's setting, as for `partitioner`."""
     is_idempotent: bool
+    partitioner: str | None = None
     transactional_id: str | None = None
     """Of records that belong to one transaction, whose identity is set before the first of them."""
 
@@ -86,6 +88,8 @@ class Accumulator:
 
     def __init__(self, options: AccumulatorOptions) -> None:
         self.options = options
+        self.topic_codecs: dict[str, CodecChoice] = {}
+        """Kept up to date by the routes."""
         self.buffered_size_bytes = 0
         self.producer_id: int | None = None
         self.producer_epoch = 0
@@ -256,10 +260,15 @@ class PartitionQueue:
         """Close the open batch, if there is one, and open another."""
         self.close_batch()
         options = self._options
+        if options.compression is None:  # a deleted topic has no codec
+            codec, plain_bytes = self._accumulator.topic_codecs.get(self.topic, (Compression.NONE, 0))
+        else:
+            codec, plain_bytes = options.compression, 0
         batch = Batch(
             self.topic,
             self.partition,
-            compression=options.compression,
+            compression=codec,
+            plain_size_bytes_max=plain_bytes,
             size_bytes_max=self._size_bytes_max,
             created_ms=now_ms,
             deadline_ms=now_ms + options.delivery_timeout_ms,

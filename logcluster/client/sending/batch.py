@@ -110,11 +110,14 @@ class Batch:
         size_bytes_max: int,
         created_ms: int,
         deadline_ms: int,
+        plain_size_bytes_max: int = 0,
     ) -> None:
         self.topic = topic
         self.partition = partition
         self.compression = compression
-        self.builder = BatchBuilder(compression=compression, size_bytes_max=size_bytes_max)
+        self.builder = BatchBuilder(
+            compression=compression, size_bytes_max=size_bytes_max, plain_size_bytes_max=plain_size_bytes_max
+        )
         self.append = self.builder.append
         self.created_ms = created_ms
         self.origin: Place | None = None
@@ -208,6 +211,7 @@ class Batch:
                     self.topic,
                     self.partition,
                     compression=self.compression,
+                    plain_size_bytes_max=min(self.builder.plain_size_bytes_max, size_bytes_max),
                     size_bytes_max=size_bytes_max,
                     created_ms=self.created_ms,
                     deadline_ms=self.deadline_ms,

@@ -16,7 +16,6 @@ from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.arguments import ARGUMENT_ERRORS
 from logcluster.client.sending.batch import Batch
-from logcluster.client.sending.partitioner import key_hash
 from logcluster.client.sending.routes import Route
 
 RECORD_OVERHEAD_BYTES: Final = 24
@@ -67,7 +66,7 @@ def append_each(
     sent: SentRecords,
 ) -> int:
     """Append records of the chunk from `begin` on, each to the open batch of its partition; returns where to go on."""
-    queues, partition_count = route.queues, route.partition_count
+    queues, partition_count, key_hash = route.queues, route.partition_count, route.key_hash
     named_queue = route.sticky_queue if partition is None else queues[partition]
     room_bytes = accumulator.options.buffer_size_bytes - accumulator.buffered_size_bytes
     used_bytes = 0

@@ -8,9 +8,11 @@ from logcluster.client.context import Context
 from logcluster.client.metadata import Metadata
 from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
 from logcluster.client.sending.arguments import checked_partition
-from logcluster.client.sending.partitioner import StickyPartition, key_hash
+from logcluster.client.sending.partitioner import StickyPartition, key_hash, key_hash_of
 from logcluster.model.errors import UnknownTopicOrPartition
+from logcluster.model.limits import MESSAGE_SIZE_BYTES_DEFAULT
 from logcluster.model.probes import probe
+from logcluster.record.compression import codec_for_topic
 from logcluster.runtime import forks
 
 DELETED_HINT: Final = "send the record again if it belongs in a new topic of that name"
@@ -38,7 +40,7 @@ class _Queues(dict[int, PartitionQueue]):
 class Route:
     """A topic with its queues by partition number."""
 
-    __slots__ = ("_metadata", "partition_count", "queues", "sticky", "sticky_queue", "topic", "topic_id")
+    __slots__ = ("_metadata", "key_hash", "partition_count", "queues", "sticky", "sticky_queue", "topic", "topic_id")
 
     def __init__(
         self,
@@ -54,6 +56,7 @@ class Route:
         self.topic_id = topic_id
         self.queues = _Queues(accumulator, topic, topic_id)
         self.partition_count = partition_count
+        self.key_hash = key_hash
         self.sticky = sticky
         self.sticky_queue: PartitionQueue | None = None
         """Where records without a key go at the moment."""
@@ -74,7 +77,7 @@ class Route:
             UnknownTopicOrPartition: there is no such partition.
         """
         if partition is None:
-            return self.queues[key_hash(key or b"") % self.partition_count]
+            return self.queues[self.key_hash(key or b"") % self.partition_count]
         if type(partition) is not int:
             partition = checked_partition(partition)
         if not 0 <= partition < self.partition_count:
@@ -123,7 +126,15 @@ class Routes(dict[str, Route]):
             sticky=StickyPartition(self._generator),
             metadata=self._metadata,
         )
+        self._follow_settings(route)
         return route
+
+    def _follow_settings(self, route: Route) -> None:
+        compression, partitioner, size_bytes_max = self._metadata.cache.producer_defaults(route.topic)
+        self._accumulator.topic_codecs[route.topic] = codec_for_topic(
+            compression, size_bytes_max or MESSAGE_SIZE_BYTES_DEFAULT
+        )
+        route.key_hash = key_hash_of(self._accumulator.options.partitioner or partitioner)
 
     def follow_metadata(self) -> bool:
         """Follow partitions that were added, and give up what was meant for topics that are gone; was there such a one?
@@ -135,9 +146,11 @@ class Routes(dict[str, Route]):
         for topic, route in list(self.items()):
             if deleted := cache.deletion_error(topic, route.topic_id, hint=DELETED_HINT):
                 probe("client.producer.topic_gone")
-                del self[topic]
+                del self[topic], self._accumulator.topic_codecs[topic]
                 self._accumulator.retire_topic(topic, deleted)
                 has_lost = True
-            elif (partition_count := cache.partition_count(topic)) not in {0, route.partition_count}:
-                route.has_new_partitions(partition_count)
+            elif partition_count := cache.partition_count(topic):
+                self._follow_settings(route)
+                if partition_count != route.partition_count:
+                    route.has_new_partitions(partition_count)
         return has_lost

@@ -16,7 +16,7 @@ from logcluster.client.futures import wait_for_end
 from logcluster.client.records import Headers
 from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.batch import Batch, Part
-from logcluster.client.sending.partitioner import key_hash
+from logcluster.client.sending.partitioner import key_hash_of
 from logcluster.client.sending.routes import DELETED_HINT
 from logcluster.model.errors import Disconnected, LogClusterError, RequestError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX
@@ -187,6 +187,8 @@ class SideSender(ABC, Generic[Extra]):
     def _distribute(self, unrouted: _SideBatch[Extra], partition_count: int) -> list[_SideBatch[Extra]]:
         """Move each record to the last unsent batch of its partition. Return the batches that had to be created."""
         topic, chosen = unrouted.topic, self._context.generator.randrange(partition_count)
+        partitioner = self._context.metadata.cache.producer_defaults(topic).partitioner
+        key_hash = key_hash_of(self._accumulator.options.partitioner or partitioner)
         count_max, size_bytes_max = self.request_record_count_max, self.request_size_bytes_max
         last: dict[int, _SideBatch[Extra]] = {}
         created: list[_SideBatch[Extra]] = []

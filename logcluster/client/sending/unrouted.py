@@ -17,6 +17,7 @@ from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.routes import Routes
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.model.rights import AclOperation
+from logcluster.record.compression import Compression
 from logcluster.runtime.scope import TaskScope
 
 
@@ -171,7 +172,7 @@ class UnroutedRecords:
         batch = Batch(
             topic,
             -1,
-            compression=options.compression,
+            compression=Compression.NONE,
             size_bytes_max=options.batch_size_bytes,
             created_ms=now_ms,
             deadline_ms=now_ms + options.delivery_timeout_ms,

@@ -30,7 +30,6 @@ from logcluster.model.probes import probe
 from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import Outcome, is_token
 from logcluster.record.batch import decode_records
-from logcluster.record.compression import Compression
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE, OUTCOME_TO_MESSAGE
 
@@ -43,7 +42,7 @@ _OPTIONS: Final = AccumulatorOptions(
     linger_ms=0,
     delivery_timeout_ms=TIMEOUT_MS,
     max_in_flight=1,
-    compression=Compression.ZSTD,
+    compression=None,
     is_idempotent=True,
 )
 _DONE: Final = {"commit": "committed", "abort": "aborted"}

@@ -71,7 +71,7 @@ class TopicImage:
     @property
     def settings(self) -> TopicConfig:
         """The settings in effect."""
-        return TopicConfig.of_topic(self.name, {**self.inherited, **self.config})
+        return TopicConfig.of_topic(self.name, {**self.inherited, **self.config} if self.inherited else self.config)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

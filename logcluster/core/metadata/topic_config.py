@@ -31,6 +31,7 @@ from logcluster.core.metadata.handovers import decode_handovers
 from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, replica_list
 from logcluster.model.errors import InvalidConfig, InvalidGroupId
+from logcluster.model.hashing import DEFAULT_PARTITIONER, PARTITIONERS
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import (
     BATCH_SIZE_BYTES_MAX,
@@ -98,8 +99,9 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="compression.type",
             default="producer",
             parse=choice("producer", "none", "gzip", "snappy", "lz4", "zstd"),
-            description="Codec for records that are sent individually over gRPC; the value `producer` selects zstd. "
-            "Batches that a producer builds are stored unchanged.",
+            description="Codec for logcluster's producers that do not choose one, for scheduled records, and for "
+            "records sent individually over gRPC. With `producer`, they compress only a batch that exceeds "
+            "max.message.bytes, with gzip. Batches are never recompressed.",
         ),
         ConfigKey(
             name="delete.retention.ms",
@@ -213,6 +215,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(1, REPLICATION_FACTOR_MAX),
             description="Number of in-sync replicas that a write with acks=all requires. It is capped at the "
             "replication factor.",
+        ),
+        ConfigKey(
+            name="partitioner",
+            default=DEFAULT_PARTITIONER,
+            parse=choice(*PARTITIONERS),
+            description="How logcluster's producers, schedules and MQTT map keys to partitions: like Kafka's Java "
+            "client (murmur2), librdkafka (crc32) or sarama (fnv1a). A change moves keys to other partitions.",
+            feature_level=4,
         ),
         ConfigKey(
             name="queue.bytes.max",
@@ -387,6 +397,7 @@ class TopicConfig:
     min_cleanable_dirty_ratio: float
     min_compaction_lag_ms: int
     min_insync_replicas: int
+    partitioner: str
     queue_bytes_max: int | None
     queue_delete_delay_ms: int
     queue_delete_finished: bool

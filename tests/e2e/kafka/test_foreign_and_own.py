@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
+from confluent_kafka import Producer
 from kafka_support import Member, Start, clients, new_name, some_records, until, values
 
 from logcluster.client.records import ConsumerRecord
 from logcluster.sync import BlockingClient
+from logcluster.testing import SyncCluster
 
 pytestmark = [pytest.mark.small, pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -64,7 +67,7 @@ def test_they_read_what_we_write(start: Start, own: BlockingClient, kind: str) -
     topic = new_name("ours")
     own.admin.create_topic(topic, partitions=1)
 
-    with own.producer(compression="zstd" if kind != "node" else "gzip") as producer:
+    with own.producer(compression="zstd" if kind != "node" else None) as producer:
         for _, _, key, value, headers, timestamp_ms in RECORDS:
             pairs = [(name, bytes_of(content)) for name, content in headers]
             producer.send(topic, bytes_of(value), bytes_of(key), pairs, 0, timestamp_ms)
@@ -96,3 +99,20 @@ def test_a_group_has_the_same_offsets_for_both(start: Start, own: BlockingClient
     again = Member(client, group, topic)
     assert values(again.read(3)) == ["v7", "v8", "v9"]
     again.leave()
+
+
+@pytest.mark.parametrize(("ours", "theirs"), [("crc32", None), (None, "murmur2_random"), ("fnv1a_random",) * 2])
+def test_keys_go_where_librdkafka_sends_them(
+    cluster: SyncCluster, own: BlockingClient, ours: str | None, theirs: str | None
+) -> None:
+    topic, keys = new_name("keys"), [random.Random(length).randbytes(length) for length in range(1, 150)]
+    own.admin.create_topic(topic, partitions=7)  # a power of two would hide the high bits
+    foreign = Producer({"bootstrap.servers": cluster.kafka_bootstrap} | ({"partitioner": theirs} if theirs else {}))
+    for key in keys:
+        foreign.produce(topic, b"theirs", key)
+    assert foreign.flush(60) == 0
+    with own.producer(partitioner=ours) as producer:
+        producer.send_many(topic, [(key, b"ours") for key in keys])
+    with own.consumer(topic, start="earliest", until="end") as consumer:
+        places = [(record.key, record.partition) for record in consumer]
+    assert (len(places), len(set(places))) == (2 * len(keys), len(keys))

@@ -156,6 +156,7 @@ def storable_values(values: Mapping[str, str], overrides: Mapping[str, str], *, 
         name: value
         for name, value in values.items()
         if not (name in INERT_KEYS and _can_store(INERT_KEYS[name], value, INERT_CONFIGS_LEVEL))
+        and (name, value) != ("partitioner", STORED_KEYS["partitioner"].default)  # tools copy described defaults
         and (value or name not in _REPLICA_LISTS or name in overrides)
     }
     enable = {**overrides, **values}.get(REMOTE_STORAGE_KEY, "false")

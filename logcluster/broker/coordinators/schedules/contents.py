@@ -11,10 +11,10 @@ from logcluster.core.coordinators.schedules.coordinator import FLIGHT_SIZE_BYTES
 from logcluster.core.coordinators.schedules.records import Flight
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import InvalidRecord, InvalidTimestamp, MessageTooLarge
-from logcluster.model.hashing import murmur2
+from logcluster.model.hashing import PARTITIONERS
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX, KIB, SCHEDULED_SIZE_BYTES_MAX
 from logcluster.record.builder import Headers, build_batch
-from logcluster.record.compression import Compression
+from logcluster.record.compression import Compression, codec_for_topic
 from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.wire.gen.logcluster.v1 import record_pb2 as pb
 
@@ -76,10 +76,10 @@ def occurrence_content(content: bytes, name: str, time_ms: int) -> bytes:
     return content + added.SerializeToString()
 
 
-def partition_for(content: bytes, name: str, partition_count: int) -> int:
+def partition_for(content: bytes, name: str, partition_count: int, config: TopicConfig) -> int:
     """The partition that a producer would choose for the record's key, or else for the schedule's name as the key."""
     key = _key(pb.Record.FromString(content))
-    return (murmur2(name.encode() if key is None else key) & 0x7FFFFFFF) % partition_count
+    return PARTITIONERS[config.partitioner](name.encode() if key is None else key) % partition_count
 
 
 def room_of(config: TopicConfig) -> BatchLimits:
@@ -98,7 +98,7 @@ def _fits(content: bytes, *, size_bytes_max: int, needs_key: bool) -> bool:
     return not needs_key or pb.Record.FromString(content).HasField("key")
 
 
-def pack(flight: Flight, contents: Iterable[bytes], timestamp_ms: int) -> bytes:
+def pack(flight: Flight, contents: Iterable[bytes], timestamp_ms: int, config: TopicConfig) -> bytes:
     """The batch that a flight is."""
     records = []
     size_bytes = 0
@@ -106,9 +106,10 @@ def pack(flight: Flight, contents: Iterable[bytes], timestamp_ms: int) -> bytes:
         record = pb.Record.FromString(content)
         size_bytes += len(content)
         records.append((timestamp_ms, _key(record), _value(record), _headers(record)))
+    codec, plain_bytes = codec_for_topic(config.compression_type, config.max_message_bytes)
     return build_batch(
         records,
-        compression=Compression.NONE if size_bytes <= _PLAIN_SIZE_BYTES_MAX else Compression.LZ4,
+        compression=Compression.NONE if size_bytes <= max(plain_bytes, _PLAIN_SIZE_BYTES_MAX) else codec,
         producer_id=flight.producer_id,
         producer_epoch=0,
         base_sequence=flight.base_sequence,

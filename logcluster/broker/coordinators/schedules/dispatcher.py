@@ -417,7 +417,9 @@ class ScheduleDispatcher(Listener):
         failpoint("schedules.flight.committed")
         # The wait for a full or unavailable topic must not count against its retention or time to live.
         now_ms = stamp_ms(self._clock)
-        batch = pack(flight, contents, now_ms if now_ms - flight.timestamp_ms > LATE_MS else flight.timestamp_ms)
+        batch = pack(
+            flight, contents, now_ms if now_ms - flight.timestamp_ms > LATE_MS else flight.timestamp_ms, topic.settings
+        )
         await self._sender.send(topic.name, topic.topic_id, partition, batch, timeout_ms=SEND_TIMEOUT_MS)
         failpoint("schedules.flight.sent")
         self.delivered_count += len(flight.keys)

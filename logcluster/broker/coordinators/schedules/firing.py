@@ -111,7 +111,9 @@ class Firing:
                 f"topic {topic.name!r} no longer accepts the schedule's record; check its max.message.bytes, and that "
                 "the record has a key if the topic is compacted"
             )
-        destination = TopicIdPartition(topic.topic_id, partition_for(definition.content, name, len(topic.partitions)))
+        destination = TopicIdPartition(
+            topic.topic_id, partition_for(definition.content, name, len(topic.partitions), topic.settings)
+        )
         # Taken out until `finish`, so that a flight that is abandoned leaves no gap in a sequence that is still used.
         producer, timeline.producer = timeline.producer, None
         if producer is None or timeline.producer_destination != destination:

@@ -300,6 +300,7 @@ class Topic(_message.Message):
     TIERED_FIELD_NUMBER: _builtins.int
     COMPRESSION_FIELD_NUMBER: _builtins.int
     PARTITIONER_FIELD_NUMBER: _builtins.int
+    MAX_MESSAGE_BYTES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     internal: _builtins.bool
@@ -311,6 +312,8 @@ class Topic(_message.Message):
     """The codec that producers should use by default: the topic's `compression.type`. Empty if that is `producer`."""
     partitioner: _builtins.str
     """How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`."""
+    max_message_bytes: _builtins.int
+    """The topic's `max.message.bytes`. Zero from brokers before 0.14."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -327,10 +330,11 @@ class Topic(_message.Message):
         tiered: _builtins.bool = ...,
         compression: _builtins.str = ...,
         partitioner: _builtins.str = ...,
+        max_message_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compression", b"compression", "error", b"error", "internal", b"internal", "name", b"name", "partitioner", b"partitioner", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compression", b"compression", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "name", b"name", "partitioner", b"partitioner", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
