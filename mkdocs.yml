@@ -72,6 +72,7 @@ nav:
       - schemas.md
       - kafka.md
       - amqp.md
+      - from-rabbitmq.md
       - mqtt.md
       - mosquitto.md
       - sqs.md
@@ -101,6 +102,7 @@ nav:
       - reference/kubernetes.md
       - reference/apply.md
       - reference/amqp-import.md
+      - reference/amqp-policies.md
       - reference/errors.md
       - reference/permissions.md
       - reference/backup.md
