@@ -18,7 +18,7 @@ from chaos.workloads.recurring import TOPIC as TICKS
 from chaos.workloads.sqs.queues import TOPIC_PREFIX as SQS_TOPIC_PREFIX
 from chaos.workloads.worker import Options, TopicSpec
 from logcluster.model.names import DEAD_LETTER_TOPICS
-from logcluster.model.rights import ANY, USER, Acl, AclOperation, ResourceType
+from logcluster.model.rights import ANY, CLUSTER_NAME, USER, Acl, AclOperation, ResourceType
 
 _READ, _WRITE, _DESCRIBE = AclOperation.READ, AclOperation.WRITE, AclOperation.DESCRIBE
 _TOPIC, _GROUP, _TRANSACTIONAL_ID = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
@@ -83,6 +83,8 @@ def _admin(options: Any) -> Iterable[Right]:
     yield from _topics(_DESCRIBE)(options)
     for name in ("CREATE", "DELETE", "ALTER", "ALTER_CONFIGS", "WRITE"):
         yield Right(AclOperation[name], _TOPIC, f"{options.new_topic.name}.", is_prefix=True)
+    if options.weights.get("set_policy"):
+        yield Right(AclOperation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
 
 
 def _prefixed(*prefixes: str, topic: tuple[str, ...], group: tuple[str, ...] = ()) -> Callable[[Any], Iterable[Right]]:

@@ -15,6 +15,7 @@ import msgspec
 from chaos.workloads.worker import Count, Options, Positive, TopicSpec, Worker
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
+from logcluster.model.routing.entries import Policy
 from logcluster.workloads.administering import change, delete_records, elect_leaders, list_ends
 from logcluster.workloads.producing import send
 
@@ -30,6 +31,7 @@ ACTIONS: Final = (
     "elect_leaders",
     "delete_records",
     "grow_shared",
+    "set_policy",
 )
 WEIGHTS: Final = {
     "create_topic": 3,
@@ -46,6 +48,7 @@ class AdminOptions(Options, frozen=True, kw_only=True):
 
     `weights`: how often each action is done, beside those named also `elect_leaders` (of shared topics), `grow_shared`
     (adds a partition to a shared topic) and `delete_records` (of shared topics named in `trimmed_topics`).
+    `set_policy` changes the limits of all AMQP queues, to values that no run reaches.
     `topics_max`: so many of its own at a time. `new_topic`: what they are like; the name is given.
     """
 
@@ -98,6 +101,11 @@ class AdminWorker(Worker):
         return self.rng.choice(list(topics)) if topics else None
 
     # -- what it does ---------------------------------------------------------------------------------------------
+
+    async def _set_policy(self, client: Client) -> None:
+        definition = {self.rng.choice(("max-length", "message-ttl", "expires")): self.rng.randint(10**9, 2 * 10**9)}
+        with suppress(LogClusterError):
+            await client.admin.routing.set_policy(Policy(name="chaos", pattern="", definition=definition))
 
     async def _create_topic(self, client: Client) -> None:
         if len(self._own) >= self.options.topics_max:

@@ -5,11 +5,19 @@ import asyncio
 import pytest
 from support.sim import standby_pair
 from support.sim.relays import Relays
+from support.sim.teams import with_teams
 
 from logcluster.broker.catalog.topics import QueueTopics
 from logcluster.core.catalog.policies import default_type_policy
-from logcluster.model.errors import Disconnected, PreconditionFailed, QueueFull, UnsupportedVersion
+from logcluster.model.errors import (
+    ClusterAuthorizationFailed,
+    Disconnected,
+    PreconditionFailed,
+    QueueFull,
+    UnsupportedVersion,
+)
 from logcluster.model.internal_topics import CATALOG_TOPIC
+from logcluster.model.rights import AclOperation
 from logcluster.model.routing.entries import NamedQueue, Owner, Policy
 
 TO_DEAD = {"dead_letter_exchange": "", "dead_letter_routing_key": "dead"}
@@ -253,3 +261,16 @@ def test_policies_move_with_the_primary_there_and_back():
         await switch(west, east, [second], 4)
 
     standby_pair.play(script)
+
+
+@with_teams()
+async def test_a_team_changes_no_policy_and_sees_only_those_of_its_queues(teams):
+    own, other, routing = policy(max_length=1), policy("other", "^payroll", max_length=1), teams.ann.admin.routing
+    for name in ("jobs", "payroll"):
+        await routing.declare_queue(NamedQueue(name=name))
+    await teams.root.admin.routing.change_policies([own, other])
+    for change in (routing.set_policy(own), routing.delete_policy(own.name)):
+        with pytest.raises(ClusterAuthorizationFailed):
+            await change
+    async with teams.denied("amqp.payroll", AclOperation.ALL):
+        assert (await routing.definitions()).policies == (own,)

@@ -26,6 +26,7 @@ def test_seeds_pass(seed: int) -> None:
     assert statistics["routing.publish.ok"] > 10
     assert statistics["routing.settle.ack"] > 10
     assert statistics["routing.delay.ok"]
+    assert statistics["routing.policy.ok"]
 
 
 @pytest.mark.long

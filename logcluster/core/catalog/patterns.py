@@ -17,6 +17,7 @@ from logcluster.core.catalog.validation import NAME_SIZE_BYTES_MAX
 
 PATTERN_SIZE_BYTES_MAX: Final = 2_048
 PATTERN_STEPS_MAX: Final = 30_000
+_COUNT_MAX: Final = 1_000
 _DEPTH_MAX: Final = 20
 _DOUBLINGS: Final = (1, 2, 4, 8, 16, 32, 64, 128)
 _COUNT: Final = rb"\{(\d+)(,?)(\d*)\}"
@@ -131,9 +132,9 @@ def _repeated(part: Pattern, tokens: deque[bytes]) -> Pattern:
     tokens.popleft()
     if tokens and tokens[0] == b"?":  # a lazy repetition matches the same names
         tokens.popleft()
-    least, most = int(count[1]), _checked(int(count[3] or count[1]))
-    if most < least:
-        raise ValueError("a minimum count exceeds its maximum")
+    least, most = int(count[1]), int(count[3] or count[1])
+    if not least <= most <= _COUNT_MAX:
+        raise ValueError(f"counts must be in ascending order, and at most {_COUNT_MAX}")
     parts = [part] * least + [_joined("choice", [part, _NOTHING])] * (most - least)
     if count[2] and not count[3]:
         if part.kind == "byte":

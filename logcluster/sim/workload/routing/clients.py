@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Outcome
-from logcluster.model.routing.entries import DEFAULT_EXCHANGE, Binding
+from logcluster.model.routing.entries import DEFAULT_EXCHANGE, Binding, Policy, Table
 from logcluster.sim.workload.routing.book import Route
 from logcluster.sim.workload.routing.connection import Connection, Inbox, Shared, catalog_of
-from logcluster.sim.workload.routing.topology import CONSUMED, DIRECT, FANOUT, PURGED, REBOUND, ROUTES
+from logcluster.sim.workload.routing.topology import CONSUMED, DEAD, DIRECT, FANOUT, GOVERNED, PURGED, REBOUND, ROUTES
 
 OUTCOMES: Final[tuple[Outcome, ...]] = ("ack", "requeue", "reject")
 UNCONFIRMED_MAX: Final = 60
@@ -134,6 +134,18 @@ async def rebind(connection: Connection) -> None:
         await connection.session.unbind(binding)
         await _changed(connection, route)
         await connection.sleep(200)
+
+
+async def govern(connection: Connection) -> None:
+    """Set, replace and delete a policy."""
+    limits: tuple[Table, ...] = ({"max-length": 1}, {"message-ttl": 100}, {})
+    for _ in _rounds(connection):
+        limit = connection.rng.choice(limits)
+        definition = {**limit, "dead-letter-exchange": DEAD, "dead-letter-routing-key": GOVERNED}
+        policies = [Policy(name=GOVERNED, pattern=f"^{GOVERNED}$", definition=definition)]
+        await connection.catalog.change_policies(policies if limit else [], [] if limit else policies)
+        connection.shared.ledger.count("routing.policy", "ok")
+        await connection.sleep(1_500)
 
 
 async def redeclare(connection: Connection) -> None:

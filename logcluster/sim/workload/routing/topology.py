@@ -10,6 +10,8 @@ from logcluster.model.routing.entries import Binding, Exchange, Table
 DEAD: Final = "dead"
 """The dead-letter exchange and its only queue. The routing key of a letter is the name of its source."""
 EXPIRING: Final = "expiring"
+GOVERNED: Final = "governed"
+"""The queue whose policy changes. Each limit comes and goes with a dead-letter exchange, so nothing may be lost."""
 PURGED: Final = "purged"
 REBOUND: Final = "rebound"
 """The queue whose bindings change."""
@@ -36,17 +38,19 @@ QUEUES: Final[Mapping[str, Table]] = {
     "dropping": {"x-max-length": 5, **_dead_lettered("dropping")},
     "refusing": {"x-max-length": 10, "x-overflow": "reject-publish"},
     EXPIRING: {"x-message-ttl": 300, **_dead_lettered(EXPIRING)},
+    GOVERNED: {},
     PURGED: {},
     REBOUND: {},
 }
 DEAD_ARGUMENTS: Final[tuple[Table, ...]] = ({}, {"x-max-length": 10, "x-overflow": "reject-publish"})
 """Each run has one of these. The limited queue fills up, so that letters wait in their sources during the faults."""
-CONSUMED: Final = tuple(name for name in QUEUES if name != EXPIRING)
+CONSUMED: Final = tuple(name for name in QUEUES if name not in (EXPIRING, GOVERNED))
 """The queues that have consumers during the faults."""
 BINDINGS: Final = (
     Binding(source=DIRECT, destination="plain", routing_key="work"),
     Binding(source=DIRECT, destination="retried", routing_key="work"),
     Binding(source=DIRECT, destination="refusing", routing_key="scarce"),
+    Binding(source=DIRECT, destination=GOVERNED, routing_key="scarce"),
     Binding(source=TOPIC, destination="urgent", routing_key="order.#"),
     Binding(source=TOPIC, destination="dropping", routing_key="*.new"),
     Binding(source=TOPIC, destination=EXPIRING, routing_key="offer.*"),
@@ -56,7 +60,7 @@ BINDINGS: Final = (
 )
 ROUTES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
     (DIRECT, "work"): frozenset({"plain", "retried"}),
-    (DIRECT, "scarce"): frozenset({"refusing"}),
+    (DIRECT, "scarce"): frozenset({"refusing", GOVERNED}),
     (TOPIC, "order.new"): frozenset({"urgent", "dropping"}),
     (TOPIC, "order.paid"): frozenset({"urgent", PURGED}),
     (TOPIC, "offer.new"): frozenset({"dropping", EXPIRING}),

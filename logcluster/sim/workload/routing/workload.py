@@ -78,7 +78,7 @@ class RoutingWorkload:
         works: list[Work] = [*[clients.publish] * rng.randint(1, 2), *[clients.consume] * rng.randint(2, 3)]
         optional = (clients.fetch, clients.purge, clients.rebind, clients.redeclare, clients.subscribe)
         works += [work for work in optional if rng.random() < 0.7]
-        works += [clients.stay, self._delayed.delay]
+        works += [clients.stay, self._delayed.delay, clients.govern]
         for number, work in enumerate(works):
             name = f"routing-{work.__name__}-{number}"
             self._clients[name] = self._world.driver.spawn(self._keep_connecting(name, work), name=name)
@@ -259,7 +259,7 @@ def _is_lasting(queue: NamedQueue) -> bool:
 
 def _entries(catalog: Catalog) -> set[str]:
     found = catalog.view.definitions()
-    return {repr(entry) for entry in (*found.exchanges, *found.queues, *found.bindings)}
+    return {repr(entry) for entry in (*found.exchanges, *found.queues, *found.bindings, *found.policies)}
 
 
 async def _publish_everywhere(connection: Connection) -> None:
