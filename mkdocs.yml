@@ -101,6 +101,7 @@ nav:
       - reference/node-limits.md
       - reference/kubernetes.md
       - reference/apply.md
+      - reference/amqp-exchanges.md
       - reference/amqp-import.md
       - reference/amqp-policies.md
       - reference/errors.md
