@@ -156,17 +156,21 @@ class QueueConsumers(Generic[Key]):
         """Return the consumers that keep their turn, because their next credit is on its way."""
         return [key for key in self.starved if not self._consumers[key].is_blocked and self.active in (None, key)]
 
-    def count_in_turn(self, count_max: int) -> int:
-        """Return how many messages `deal` can place without passing over a consumer that has a reserve."""
+    def count_in_turn(self, count_max: int, *, is_even: bool) -> int:
+        """Return how many messages `deal` can place without passing over a consumer that has a reserve.
+
+        Unless `is_even`, consumers wait only for those with a higher priority.
+        """
         if not self._reserve or len(self._consumers) == 1:
             return min(count_max, self.credit)
         count, awaited = 0, max([self._consumers[key].priority for key in self.awaited()], default=None)
         for priority in sorted(self._rings, reverse=True):
-            if count >= count_max or (awaited is not None and awaited >= priority):
+            if count >= count_max or (awaited is not None and awaited + is_even > priority):
                 break
             turns = list(islice(self._rings[priority].values(), count_max))
             rounds = min([one.credit for one in turns if one.reserve], default=0)
-            count += sum([min(one.credit, rounds or count_max) for one in turns])
+            share = rounds if rounds and is_even else count_max
+            count += sum([min(one.credit, share) for one in turns])
             if rounds:
                 break
         return min(count, count_max)

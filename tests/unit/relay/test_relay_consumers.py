@@ -82,3 +82,18 @@ def test_dealing_a_run_equals_dealing_one_message_at_a_time(seed: int) -> None:
                 expected.setdefault(receiver, []).append(item)
         assert together.deal(items) == expected
         assert together.credit == sum(together.credit_of(one) for one in together)
+
+
+@pytest.mark.parametrize(
+    ("priority", "is_even", "is_blocked", "count"),
+    [(0, True, False, 0), (0, False, False, 5), (1, False, False, 0), (1, True, True, 5), (-1, True, False, 5)],
+)
+def test_who_waits_for_a_consumer_with_a_reserve(priority: int, is_even: bool, is_blocked: bool, count: int) -> None:
+    consumers: QueueConsumers[str] = QueueConsumers()
+    consumers.add("starved", priority=priority)
+    consumers.add("other")
+    consumers.set_reserve("starved", 10, is_blocked=is_blocked)
+    consumers.grant("other", 5)
+    assert (consumers.count_in_turn(9, is_even=is_even), consumers.room) == (count, 15)
+    consumers.remove("starved")
+    assert (consumers.count_in_turn(9, is_even=is_even), consumers.room) == (5, 5)

@@ -16,6 +16,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
 from logcluster.wire.status import error_detail
 
 ADVANCE_COUNT_MAX: Final = 1_000
+EVEN_ROUND_COUNT_MIN: Final = 4
 
 
 class Dispatch:
@@ -154,7 +155,9 @@ class Dispatch:
     async def deliver(self) -> int:
         """Deal one round of messages to the consumers, and return their number."""
         self.round_size_bytes = 0
-        if not (count := self.consumers.count_in_turn(self.stock.takeable_count)):
+        # With a backlog or large messages, waiting for each consumer's credit would leave the other links idle.
+        is_even = self.stock.is_awaited and self.stock.fitting_count >= EVEN_ROUND_COUNT_MIN
+        if not (count := self.consumers.count_in_turn(self.stock.takeable_count, is_even=is_even)):
             return 0
         taken = await self.stock.take(count, self.consumers.credit)
         by_subscriber: dict[Subscriber, dict[Holding, list[int]]] = {}

@@ -271,6 +271,8 @@ class ServedQueue:
         self._follow_room(dispatch)
         if self._last_give_back is not None or is_handing_over or not dispatch.consumers.credit:
             return False
+        if not dispatch.stock.has_ready:
+            return False
         try:
             count = await dispatch.deliver()
         except LogClusterError:  # the queue reports the unreadable log as a stall
