@@ -10,6 +10,7 @@ from logcluster.api.amqp.consumers import Consumers
 from logcluster.broker.queues.supervision import deletion
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.model.errors import Disconnected
+from logcluster.model.routing.entries import Policy
 from logcluster.overview import backlog_checks
 from logcluster.sim.lasting.amqp import _Connection, _take
 
@@ -220,21 +221,26 @@ def test_deliveries_on_their_way_do_not_overtake_those_beyond_a_shared_prefetch(
     play(script)
 
 
-@pytest.mark.parametrize("source", ["queue", "exclusive", "get", "consumer", "setting"])
+@pytest.mark.parametrize("source", ["queue", "exclusive", "get", "consumer", "setting", "policy"])
 def test_a_consumer_timeout_closes_the_channel_and_requeues(source):
     async def script(scene, client):
         timeout = {"consumer_timeout": 3_000}
         await client.declare("patient", consumer_timeout=60_000)
-        await client.declare(exclusive=source == "exclusive", **({} if source in ("consumer", "setting") else timeout))
+        arguments = timeout if source in ("queue", "exclusive", "get") else {}
+        await client.declare(exclusive=source == "exclusive", **arguments)
         client.publish(1, "patient")
         client.publish(1)
         consume = Basic.Consume(queue="q", arguments=table(timeout if source == "consumer" else {}))
         client.send(Basic.Get(queue="patient"), Basic.Get(queue="q") if source == "get" else consume)
         assert not await client.arrived(Channel.Close, 3_000)
-        if source == "setting":
+        if source in ("setting", "policy"):
             assert not await client.arrived(Channel.Close, 3_000)
             async with scene.world.connect(scene.world.driver) as native:
-                await native.admin.alter_settings(set={"amqp.consumer_timeout_ms": "3000"})
+                if source == "policy":
+                    policy = Policy(name="strict", pattern="^q$", definition={"consumer-timeout": 3_000})
+                    await native.admin.routing.set_policy(policy)
+                else:
+                    await native.admin.alter_settings(set={"amqp.consumer_timeout_ms": "3000"})
         (close,) = await client.arrived(Channel.Close, 3_000)
         assert close.reply_code == 406 and "timed out. Timeout value used: 3000 ms" in close.reply_text
         await client.call(Channel.OpenOk, Channel.CloseOk(), Channel.Open())

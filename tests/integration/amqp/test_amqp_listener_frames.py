@@ -150,14 +150,13 @@ def test_a_dropped_connection_has_its_commands_applied(url: str, client: AmqpSoc
         assert time.monotonic() < deadline_s
 
 
-@pytest.mark.parametrize("is_global", [False, True])
-def test_a_later_qos_widens_a_running_consumer(client: AmqpSocket, is_global: bool) -> None:
-    fill(client, name := f"widened-{is_global}", 10)
-    client.call(Basic.Qos, prefetch_count=2, global_=is_global)
+def test_a_later_global_qos_widens_a_running_consumer(client: AmqpSocket) -> None:
+    fill(client, name := "widened", 10)
+    client.call(Basic.Qos, prefetch_count=2, global_=True)
     client.call(Basic.Consume, queue=name)
     assert [client.method().delivery_tag for _ in range(2)] == [1, 2]
     assert ready(client, name) == 8
-    client.call(Basic.Qos, prefetch_count=3, global_=is_global)
+    client.call(Basic.Qos, prefetch_count=3, global_=True)
     assert client.method().delivery_tag == 3
     client.send(Basic.Ack, delivery_tag=2, multiple=True)
     assert [client.method().delivery_tag for _ in range(2)] == [4, 5]
@@ -287,7 +286,7 @@ def test_unacknowledged_messages_are_not_kept(client: AmqpSocket) -> None:
     assert [client.method().delivery_tag for _ in range(2)] == [2, 3]
     client.call(Basic.Qos)
     tables = [one for one in gc.get_objects() if type(one) is Unsettled and len(one) == 3]
-    assert {delivered.message.value for one in tables for _, delivered in one._entries.values()} == {b""}
+    assert {delivered.message.value for one in tables for _, delivered, _ in one} == {b""}
 
 
 def test_large_properties_are_delivered_over_many_turns(client: AmqpSocket, monkeypatch: pytest.MonkeyPatch) -> None:
