@@ -20,7 +20,7 @@ from logcluster.model.errors import (
 from logcluster.model.rights import AclOperation, QuotaKey
 from logcluster.model.routing import entries
 
-TOPIC = "amqp.later.amq.delayed"
+TOPIC = "amqp.later.__logcluster_delayed"
 
 
 def delayed(name="later", kind="direct"):
@@ -138,9 +138,9 @@ async def test_the_holding_queue_is_hidden_and_exists_only_with_its_exchange(sce
     ann, routing = await start(scene), scene.bob.admin.routing
     assert [queue.name for queue in (await routing.definitions()).queues] == ["q"]
     with pytest.raises(ReservedName):
-        await routing.declare_queue(entries.NamedQueue(name="later.amq.delayed"))
+        await routing.declare_queue(entries.NamedQueue(name="later.__logcluster_delayed"))
     with pytest.raises(TopicAuthorizationFailed):
-        await routing.bind(entries.Binding(source="amq.direct", destination="later.amq.delayed"))
+        await routing.bind(entries.Binding(source="amq.direct", destination="later.__logcluster_delayed"))
     with pytest.raises(Exception, match="replicas_per_user_max"):
         await routing.declare_exchange(delayed("third"))
     await send(ann, 1_000)

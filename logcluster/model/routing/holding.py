@@ -18,7 +18,7 @@ from logcluster.model.routing.entries import (
     resource_name,
 )
 
-HOLDING_SUFFIX: Final = ".amq.delayed"
+HOLDING_SUFFIX: Final = ".__logcluster_delayed"
 
 
 def is_holding(queue_name: str) -> bool:

@@ -164,9 +164,9 @@ def test_a_delayed_exchange_is_counted_exported_and_applied(cluster):
     with channel_of(cluster) as channel:
         channel.basic_publish("later", "", b"", pika.BasicProperties(headers={"x-delay": 3_600_000}))
     with pytest.raises(pika.exceptions.ChannelClosedByBroker), channel_of(cluster) as channel:
-        channel.queue_bind("later.amq.delayed", "amq.fanout")
+        channel.queue_bind("later.__logcluster_delayed", "amq.fanout")
     text = run("apply --export").stdout
-    assert "amq.delayed" not in text + run("amqp export").stdout
+    assert "__logcluster_delayed" not in text + run("amqp export").stdout
     for unchanged in (text, "{topics: {}, queues: {}}"):
         assert "no changes" in run("apply -f - --prune", typed=unchanged).stdout
     assert [row["delayed"] for row in facts("amqp exchange ls")] == [1]

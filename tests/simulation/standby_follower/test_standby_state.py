@@ -139,7 +139,7 @@ def test_the_messages_of_a_delayed_exchange_move_with_the_primary():
         await routing.declare_queue(NamedQueue(name="mail"))
         await routing.bind(Binding(source="x", destination="mail"))
         for delay_ms in (5_000, 25_000):  # without users, any client may write as a broker does
-            await send(east.client, "amqp.x.amq.delayed", [b"%d" % delay_ms], delay_ms=delay_ms)
+            await send(east.client, "amqp.x.__logcluster_delayed", [b"%d" % delay_ms], delay_ms=delay_ms)
         await switch(east, west)
         await west.world.sleep_ms(7_000)
         assert await west.committed("amqp.mail") == [b"5000"]
