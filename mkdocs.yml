@@ -110,6 +110,7 @@ nav:
       - reference/tiering.md
       - reference/standby.md
       - reference/standby-kafka.md
+      - reference/mirror-maker.md
       - reference/client.md
       - reference/typed-values.md
       - reference/worker.md
