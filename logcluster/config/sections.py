@@ -376,7 +376,7 @@ class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     Must be between the minimum and the maximum below."""
     session_timeout_min_ms: ClusterWide[Annotated[int, Meta(ge=SESSION_TIMEOUT_MS_MIN)]] = 1_000
     """Shortest session timeout that a member may request."""
-    session_timeout_max_ms: ClusterWide[Annotated[int, Meta(le=SESSION_TIMEOUT_MS_MAX)]] = 300_000
+    session_timeout_max_ms: ClusterWide[Annotated[int, Meta(le=SESSION_TIMEOUT_MS_MAX)]] = 1_800_000
     """Longest session timeout that a member may request."""
     heartbeat_interval_ms: ClusterWide[Milliseconds] = 2_000
     """How often members send heartbeats. A rebalance does not wait for the next heartbeat. Must be at most half of
@@ -394,8 +394,8 @@ class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     )
     """Maximum size of the metadata that is committed with an offset."""
     offsets_retention_ms: ClusterWide[Annotated[int, Meta(ge=1)]] = 7 * 24 * 60 * 60 * 1000
-    """The committed offsets of a group without members are deleted after this long. A queue without workers keeps its
-    progress, but then counts as abandoned."""
+    """Committed offsets of topics that no member subscribes to are deleted after this long. A queue without workers
+    keeps its progress, but then counts as abandoned."""
     offsets_retention_check_interval_ms: ClusterWide[Milliseconds] = 600_000
     """How often the broker checks for expired offsets and abandoned queues."""
     cache_keys_max: ClusterWide[Annotated[int, Meta(ge=0)]] = COORDINATOR_CACHE_KEYS_MAX

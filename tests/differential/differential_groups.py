@@ -108,7 +108,7 @@ def classic_group(session: Session) -> None:
     for situation, fields in {
         "empty group ID": {"group_id": ""},
         "session timeout of 0": {"session_timeout_ms": 0},
-        "session timeout of 20 minutes": {"session_timeout_ms": 1_200_000, "until": 3},
+        "session timeout of 40 minutes": {"session_timeout_ms": 2_400_000, "until": 3},
         "no protocols": {"protocols": []},
         "empty protocol type": {"protocol_type": ""},
         "member of an unknown group": {"member_id": "stranger"},
