@@ -18,7 +18,7 @@ from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.steps import Steps
 from logcluster.record.batch import decode_records
 from logcluster.record.compression import Buffer, Compression, compress
-from logcluster.record.header import CODEC_MASK, iterate_headers, seal
+from logcluster.record.header import iterate_headers, seal
 from logcluster.record.values import encode_zigzag
 from logcluster.wire.group_records import GroupRecordCodec
 
@@ -38,7 +38,7 @@ TopicName = Callable[[bytes], str | None]
 
 
 def in_kafka_format(topic: str, data: Buffer, topic_name: TopicName) -> Steps[bytes]:
-    """Convert stored batches. Each keeps its offsets, even if it becomes empty, so that consumers advance.
+    """Convert stored batches. If nothing remains of the last one, an empty batch lets consumers advance.
 
     Raises:
         TopicAuthorizationFailed: the topic has no conversion. Every client reports this error.
@@ -46,20 +46,25 @@ def in_kafka_format(topic: str, data: Buffer, topic_name: TopicName) -> Steps[by
     """
     if topic != GROUP_TOPIC:
         raise TopicAuthorizationFailed(f"{topic} does not have Kafka's format")
-    batches = []
+    batches, end = [], b""
     for position, header in iterate_headers(data):
         records = []
         for stored in () if header.is_control else decode_records(data[position : position + header.size_bytes]):
             if (pair := _convert(stored.key, stored.value, topic_name)) is not None:
                 records.append(_record(stored.offset - header.base_offset, *pair))
             yield RECORD_COST
-        payload, codec = b"".join(records), header.codec
-        if records and codec is not Compression.NONE:
-            payload = compress(codec, payload)  # otherwise the response could be much larger than requested
-        attributes = header.attributes & CODEC_MASK if records else 0
-        batches.append(seal(header._replace(attributes=attributes, record_count=len(records)), payload))
+        if records:
+            payload = b"".join(records)
+            if header.codec is not Compression.NONE:
+                payload = compress(header.codec, payload)  # otherwise the response could be much larger than requested
+            batches.append(seal(header._replace(record_count=len(records)), payload))
+            end = b""
+        else:
+            # It spans one offset, because some clients continue after the first offset of an empty batch.
+            last = header._replace(base_offset=header.last_offset, last_offset_delta=0, attributes=0, record_count=0)
+            end = seal(last, b"")
         yield RECORD_COST
-    return b"".join(batches)
+    return b"".join((*batches, end))
 
 
 def _convert(key: bytes | None, data: bytes | None, topic_name: TopicName) -> tuple[bytes, bytes | None] | None:

@@ -39,8 +39,9 @@ OVERRIDES = {
     "status.storage.partitions": 1,
     "offset.flush.interval.ms": 1_000,
     "kafka->logcluster.topics": "orders",
-    "logcluster->kafka.enabled": "true",
-    "logcluster->kafka.topics": "replies",
+    "logcluster.exactly.once.source.support": "enabled",
+    "dedicated.mode.enable.internal.rest": "true",
+    "listeners": "http://127.0.0.1:0",
 }
 
 
@@ -86,11 +87,10 @@ class Side:
         found = self.admin.list_topics(timeout=PATIENCE_S).topics.get(topic)
         return found is not None and len(found.partitions) == count
 
-    def change(self, topic):
-        entry = admin.ConfigEntry("retention.ms", "7200000", incremental_operation=admin.AlterConfigOpType.SET)
+    def configure(self, topic, name, value):
+        entry = admin.ConfigEntry(name, value, incremental_operation=admin.AlterConfigOpType.SET)
         resource = admin.ConfigResource("topic", topic, incremental_configs=[entry])
         result(self.admin.incremental_alter_configs([resource]))
-        result(self.admin.create_partitions([admin.NewPartitions(topic, 3)]))
 
     def read(self, topic, partition, count):
         with closing(Consumer(self.settings | {"group.id": "reader", "enable.auto.commit": False})) as consumer:
@@ -112,7 +112,8 @@ def test_records_configs_acls_and_offsets_are_copied_in_both_directions(tmp_path
         flows = (("kafka", kafka, own, "orders"), ("logcluster", own, kafka, "replies"))
         for _, source, _, topic in flows:
             source.fill(topic)
-        recipe = re.search(r"```properties\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
+        own.configure("replies", "flush.mode", "sync")
+        recipe = "".join(re.findall(r"```properties\n(.*?)```", MANUAL.read_text(), re.DOTALL))
         recipe = recipe.replace("kafka-0:9092", apache.bootstrap).replace("broker-0:9092", cluster.kafka_bootstrap)
         properties, log = tmp_path / "mm2.properties", tmp_path / "mm2.log"
         properties.write_text(recipe + "".join(f"{name}={value}\n" for name, value in OVERRIDES.items()))
@@ -131,7 +132,8 @@ def test_records_configs_acls_and_offsets_are_copied_in_both_directions(tmp_path
                 assert topic.encode() in target.read(f"{alias}.checkpoints.internal", 0, 1)[0][0]
                 wait(target.has_partitions, f"{alias}.heartbeats", 1)
                 target.read(f"{alias}.heartbeats", 0, 1)
-                source.change(topic)
+                source.configure(topic, "retention.ms", "7200000")
+                result(source.admin.create_partitions([admin.NewPartitions(topic, 3)]))
             for _, _, target, topic in flows:
                 wait(target.has_configs, topic, {"retention.ms": "7200000"})
                 wait(target.has_partitions, topic, 3)
