@@ -20,6 +20,8 @@ COORDINATOR_TOPICS: Final[Mapping[str, str]] = {
     "schedules": SCHEDULE_TOPIC,
 }
 INTERNAL_TOPICS: Final = frozenset(COORDINATOR_TOPICS.values())
+BARRIER_KEY: Final = b"\x00"
+"""The key of a coordinator's record without content. Its commit proves who leads."""
 KAFKA_TOPICS: Final = frozenset({"__cluster_metadata", "__share_group_state"})
 """Kafka's own, which are not here: its tools would take a topic of this name for something else."""
 SCHEMAS_TOPIC: Final = "_schemas"

@@ -79,7 +79,7 @@ class ErrorCodes:
 
     def __init__(self, *expected: Kind, retry: Kind, since: Mapping[Kind, int] | None = None) -> None:
         self._retry = retry
-        self._since = {**dict.fromkeys((*_IN_EVERY_API, *expected), 0), **(since or {})}
+        self._since: dict[Kind, int] = {**dict.fromkeys((*_IN_EVERY_API, *expected), 0), **(since or {})}
 
     def __call__(self, error: LogClusterError | None, version: int = 0) -> int:
         if error is None:

@@ -11,10 +11,9 @@ from struct import Struct
 from typing import Final
 
 from logcluster.api.kafka.codec.primitives import INT16, INT32, text
-from logcluster.broker.coordinators.standby import BARRIER_KEY
 from logcluster.core.coordinators.groups.records import GroupRecord, OffsetRecord
 from logcluster.model.errors import TopicAuthorizationFailed
-from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
+from logcluster.model.internal_topics import BARRIER_KEY, GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.steps import Steps
 from logcluster.record.batch import decode_records
 from logcluster.record.compression import Buffer, Compression, compress

@@ -14,10 +14,10 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 from logcluster.broker.coordinators.requests import Held, Request
-from logcluster.broker.coordinators.standby import BARRIER_KEY
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.coordinators.machine import RecordCodec, Result
 from logcluster.model.errors import Disconnected, LogClusterError, NotCoordinator, NotLeaderOrFollower
+from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.limits import COORDINATOR_BATCH_BYTES_MAX
 from logcluster.model.probes import probe
 from logcluster.record.batch import read_header

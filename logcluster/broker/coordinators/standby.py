@@ -13,6 +13,7 @@ from logcluster.broker.replication.reads import (
     read_batches,
 )
 from logcluster.model.errors import OffsetOutOfRange
+from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.probes import probe
 from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.runtime.disk import DiskExecutor
@@ -20,8 +21,6 @@ from logcluster.storage.batch_scan import LogRead
 from logcluster.storage.shard_store import Change, ShardPosition, ShardStore
 
 READ_SIZE_BYTES = 1 << 20
-BARRIER_KEY = b"\x00"
-"""Key of a record that says nothing: that it was committed proves who leads."""
 
 
 class Standby:

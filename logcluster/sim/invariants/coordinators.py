@@ -7,7 +7,7 @@ log on the same broker's disk. A store that has not reached the high watermark i
 from __future__ import annotations
 
 from logcluster.broker.coordinators.shard import Shard
-from logcluster.broker.coordinators.standby import BARRIER_KEY
+from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.invariants import InvariantViolation
 from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.groups import Groups

@@ -3,10 +3,9 @@
 import pytest
 
 from logcluster.api.kafka.internal_topics import in_kafka_format
-from logcluster.broker.coordinators.standby import BARRIER_KEY
 from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.model.ids import TopicId, TopicIdPartition
-from logcluster.model.internal_topics import GROUP_TOPIC
+from logcluster.model.internal_topics import BARRIER_KEY, GROUP_TOPIC
 from logcluster.model.steps import run_all
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import build_batch

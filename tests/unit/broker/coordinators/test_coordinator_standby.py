@@ -10,10 +10,11 @@ from support.broker.coordinator_bench import TOPIC_ID, Answer, Bench, in_virtual
 
 from logcluster.broker.coordinators import standby as standby_module
 from logcluster.broker.coordinators.shard import STANDBY_PAUSE_MS
-from logcluster.broker.coordinators.standby import BARRIER_KEY, committed_changes
+from logcluster.broker.coordinators.standby import committed_changes
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.model.errors import CorruptLog, StorageFailure
 from logcluster.model.ids import TopicIdPartition
+from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.probes import counting
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch

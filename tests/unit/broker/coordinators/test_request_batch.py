@@ -21,7 +21,6 @@ from support.broker.coordinator_bench import (
 
 from logcluster.broker.coordinators.request_batch import RequestBatch, Times
 from logcluster.broker.coordinators.requests import Held, Request
-from logcluster.broker.coordinators.standby import BARRIER_KEY
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import (
     Disconnected,
@@ -32,6 +31,7 @@ from logcluster.model.errors import (
     NotEnoughReplicasAfterAppend,
     RequestTimedOut,
 )
+from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.limits import COORDINATOR_BATCH_BYTES_MAX
 from logcluster.sim.clock import SimulatedClock
 
