@@ -8,6 +8,7 @@ import pytest
 from hypothesis import example, given, settings, strategies as st
 
 from logcluster.model.errors import LogClusterError
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.batch import decode_records, read_header
 from logcluster.record.builder import Record, build_batch
 from logcluster.record.columns import decode_columns
@@ -19,6 +20,7 @@ from logcluster.record.selection import select_records
 from logcluster.record.steps import BatchRecords, KeyWatch, check_in_steps
 
 BASE_MS = 1_700_000_000_000
+RUNS_MAX = 4
 Row = tuple[int, int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]
 
 sizes = st.none() | st.sampled_from([0, 1, 5, 60, 63, 64, 100, 8_000])
@@ -30,6 +32,7 @@ def alike(draw: st.DrawFn) -> list[Record]:
     """Records of one layout, or nearly: their times drift, and may take more bytes from somewhere on."""
     count = draw(st.integers(1, 5) | st.integers(RUN_RECORDS_MIN, 200))
     key_size, value_size = draw(sizes), draw(sizes)
+    count = min(count, BATCH_SIZE_BYTES_MAX // RUNS_MAX // ((key_size or 0) + (value_size or 0) + 100))  # one batch
     start_ms, step_ms = draw(st.integers(-70, 20_000_000)), draw(st.sampled_from([0, 0, 1, 7, -1]))
     per_step = draw(st.integers(1, 40))
     headers = draw(st.sampled_from([[], [], [], [("name", b"value")]]))
@@ -44,7 +47,7 @@ def alike(draw: st.DrawFn) -> list[Record]:
     ]
 
 
-lists = st.lists(alike(), min_size=1, max_size=4).map(lambda runs: [record for run in runs for record in run])
+lists = st.lists(alike(), min_size=1, max_size=RUNS_MAX).map(lambda runs: [record for run in runs for record in run])
 
 
 def by_columns(data: bytes, position: int = 0) -> list[Row]:
