@@ -25,3 +25,11 @@ def require_server_extra(what: str) -> None:
             f"{what} requires server packages that are not installed: {', '.join(missing)}",
             hint="pip install 'logcluster[server]'",
         )
+
+
+def require_simulator() -> None:
+    """Check that the simulator can be imported. Its Kafka clients encode with kafka-python."""
+    from logcluster.runtime.packages import require_release
+
+    require_server_extra("logcluster sim")
+    require_release("logcluster sim", "kafka-python", "3.0.12")

@@ -6,6 +6,7 @@ import contextlib
 import ipaddress
 import signal
 import socket
+import ssl
 import sys
 from collections.abc import Iterable
 from importlib.util import find_spec
@@ -132,10 +133,18 @@ def serve(
         timeout_graceful_shutdown=2,
         ssl_certfile=cert,
         ssl_keyfile=key,
-        ssl_context_factory=(lambda _, create: renewing_context(create, cert, key)) if cert and key else None,
     )
+
+    def create_context() -> ssl.SSLContext:
+        assert cert is not None
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(cert, key)
+        return context
+
     try:
         config.load()
+        if cert and key:
+            config.ssl = renewing_context(create_context, cert, key)
     except OSError as error:
         raise CommandFailed(
             f"cannot use the certificate {cert} with the key {key}: {error.strerror or error}",

@@ -1,4 +1,4 @@
-"""Clusters for tests. They require `pip install 'logcluster[server]'`.
+"""Clusters for tests. They require `pip install 'logcluster[testing]'`.
 
 `InProcessCluster` runs three brokers inside the test's process, with a clock that the test can advance. pytest provides
 one as the fixture `logcluster_cluster`.

@@ -466,5 +466,5 @@ def _requiring_server_extra() -> Iterator[None]:
             raise
         raise InvalidConfig(
             f"a test cluster requires the server extra, whose package {error.name} is not installed",
-            hint="pip install 'logcluster[server]'",
+            hint="pip install 'logcluster[testing]', or for the registry and buckets pip install 'logcluster[server]'",
         ) from None

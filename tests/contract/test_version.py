@@ -49,11 +49,12 @@ def test_deployment_files_and_the_manual_name_this_version() -> None:
 
 
 @pytest.mark.parametrize("name", ["aiokafka", "google-crc32c", "kafka-python", "scramp"])
-def test_a_library_whose_private_parts_are_used_is_pinned_to_one_minor_version(name: str) -> None:
+def test_a_library_whose_private_parts_are_used_is_limited_to_the_tested_minor_version(name: str) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     requirements = [*project["dependencies"], *project["optional-dependencies"]["server"]]
 
     (bounds,) = [one.removeprefix(f"{name}>=") for one in requirements if one.startswith(f"{name}>=")]
-    (major, minor, *_), upper = map(version_numbers, bounds.split(",<"))
+    locked = (ROOT / "requirements" / "dev.txt").read_text(encoding="utf-8").partition(f"\n{name}==")[2].split()[0]
+    (major, minor, *_), upper = map(version_numbers, (locked, bounds.partition(",<")[2]))
 
     assert upper == (major, minor + 1)

@@ -16,7 +16,7 @@ import typer
 
 from logcluster.cli.command import OutputFormat, Settings, command, new_group
 from logcluster.cli.output import note, print_json, print_rows, print_table, progress
-from logcluster.cli.server_extra import require_server_extra
+from logcluster.cli.server_extra import require_simulator
 from logcluster.cli.terminal import echo
 
 if TYPE_CHECKING:
@@ -230,7 +230,7 @@ def run(  # noqa: PLR0913  (one per option)
             "--replay uses the options in the file and cannot be combined with --ablate, --mode or similar options"
         )
     numbers = seed_range(seeds) if seeds is not None else range(0)
-    require_server_extra("logcluster sim")
+    require_simulator()
     if ablate is not None:
         _check_names("ablations", [ablate])
     from logcluster.sim.campaign import Job
@@ -398,7 +398,7 @@ def ablate(
     Reports how many seeds were needed to produce the expected finding. Exits with code 1 if any ablation is not
     detected.
     """
-    require_server_extra("logcluster sim")
+    require_simulator()
     from logcluster.cli.sim import campaigns
     from logcluster.runtime.files import write_whole
     from logcluster.sim.ablation_search import AblationSearch, Target, markdown_table, with_known_catch
@@ -433,7 +433,7 @@ def catalogue(
     what: Annotated[Catalogue, typer.Argument(metavar="CATALOGUE", help="Catalogue to list.")],
 ) -> None:
     """List the simulator's faults, checks and scenarios."""
-    require_server_extra("logcluster sim")
+    require_simulator()
     from logcluster.cli.sim.campaigns import catalogue_rows, table_columns
 
     print_rows(settings, catalogue_rows(what.value), table_columns(what.value))
@@ -451,7 +451,7 @@ def scenario(
 
     Each scenario must pass with its safeguard and fail without it. Otherwise, the exit code is 1.
     """
-    require_server_extra("logcluster sim")
+    require_simulator()
     from logcluster.cli.sim import campaigns
     from logcluster.sim.campaign import Job, JobList, WorkerPool, processors
 
@@ -512,7 +512,7 @@ def crash_points(
     if case is not None and (names or shard or seeds or count):
         raise typer.BadParameter("--case cannot be combined with scripts, --shard, --seeds or --count")
     numbers = seed_range(seeds or CRASH_SEEDS)
-    require_server_extra("logcluster sim")
+    require_simulator()
     from logcluster.cli.sim import crashes
 
     if ablate is not None:
@@ -555,7 +555,7 @@ def lasting(
     Each case applies one network, disk or process fault to a cluster with default settings, and reports the longest
     pause for each kind of client, in seconds. Exits with code 1 if any case fails.
     """
-    require_server_extra("logcluster sim")
+    require_simulator()
     from logcluster.cli.sim import lasting_faults
 
     if as_json:
@@ -591,7 +591,7 @@ def cores(
     numbers = seed_range(seeds)
     if ablate is not None and kind is Core.BOTH:
         raise typer.BadParameter("--ablate requires --kind raft or --kind replication")
-    require_server_extra("logcluster sim")
+    require_simulator()
     if ablate is not None:
         _check_names(f"{kind.value}-ablations", [ablate])
     from logcluster.sim.campaign import Job

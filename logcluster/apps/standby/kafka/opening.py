@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +12,7 @@ from logcluster.apps.standby.kafka.properties import Security, load_security
 from logcluster.apps.standby.source import Source
 from logcluster.model.errors import InvalidConfig, LogClusterError
 from logcluster.model.ids import Endpoint
+from logcluster.runtime.packages import require_release
 
 SCHEME: Final = "kafka://"
 _PROBE_TIMEOUT_MS: Final = 2_000
@@ -42,14 +42,12 @@ async def open_kafka_source(
         selects: whether a topic is followed. The others need neither a leader nor permissions.
 
     Raises:
-        InvalidConfig: the address or the file cannot be used, or kafka-python is not installed.
+        InvalidConfig: the address or the file cannot be used, or a library is missing or too old.
     """
     bootstrap = _endpoints(address)
     security = load_security(Path(config_path)) if config_path else Security()
-    if find_spec("kafka") is None:
-        raise InvalidConfig(
-            "following Kafka requires the kafka-python package", hint="run `pip install 'logcluster[server]'`"
-        )
+    require_release("following Kafka", "kafka-python", "3.0.12")
+    require_release("following Kafka", "aiokafka", "0.13")
     from logcluster.apps.standby.kafka.cluster import KafkaCluster
     from logcluster.apps.standby.kafka.source import KafkaSource
 
@@ -61,6 +59,7 @@ async def is_kafka(address: str) -> bool:
     """Whether one of the addresses answers Kafka's protocol. A listener with TLS is not recognized."""
     async with aclosing(Connections(Security(), timeout_ms=_PROBE_TIMEOUT_MS)) as connections:
         with suppress(InvalidConfig):
+            require_release("probing", "aiokafka", "0.13")  # earlier ones connect without a request
             for endpoint in _endpoints(address):
                 with suppress(LogClusterError):
                     await connections.connect(endpoint)
