@@ -151,7 +151,7 @@ ADAPTERS: Final[dict[str, tuple[str, ...]]] = {
     "random.": ("runtime/entropy.py", *RIM),
     "secrets": (),
     # As a type in messages and schemas, and not to draw one.
-    "uuid": ("api/kafka/codec/", "sim/workload/kafka/", "schemas/classes.py", "schemas/derivation.py"),
+    "uuid": ("api/kafka/codec/", "sim/workload/kafka/", "schemas/"),
     "os.urandom": ("runtime/entropy.py",),
     "threading": (
         "runtime/threads.py",

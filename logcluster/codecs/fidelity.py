@@ -1,7 +1,7 @@
 """Compares a value with what a reader would get, so that a codec can refuse what it would change. Pure.
 
-Only changes of class are looked for, and what they lose. Where a type allows anything, as in `dict[str, Any]`, a value
-may become its JSON form. Validators and serializers may change a value within its class.
+This module looks for changes of class, and `differences` for changes within a class. Where a type allows anything, as
+in `dict[str, Any]`, a value may become its JSON form.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 
 from typing_extensions import is_typeddict
 
-from logcluster.codecs.forms import alternatives, plain_class
+from logcluster.codecs.differences import check_equal
+from logcluster.codecs.forms import alternatives, plain_class, pydantic_fields
 
 _SAFE: Final = frozenset({str, int, bool, bytes})
 """A field of one of these types needs no comparison."""
@@ -42,13 +43,14 @@ class Shape:
         self.classes = {cls for member in self._members for cls in _classes_of(member)}
         self._records = tuple(cls for cls in self.classes if _is_record(cls))
 
-    def check(self, sent: object, read: object) -> None:
+    def check(self, sent: object, read: object, *, may_round: bool = False) -> None:
         """Raise `ValueError` if `read`, which was decoded from the encoding of `sent`, is something else."""
         try:
             self._compare(sent, read)
         except _ChangeError as change:
             place = f"`{'.'.join(map(str, reversed(change.path)))}`" if change.path else "the value"
             raise ValueError(f"{place} {change.reason}") from None
+        check_equal(sent, read, may_round=may_round)
 
     def _compare(self, sent: Any, read: Any) -> None:
         kind: Any = type(sent)
@@ -150,7 +152,13 @@ def _is_mapping(member: Any) -> bool:
 
 
 def _is_record(cls: type) -> bool:
-    markers = ("__pydantic_fields__", "__dataclass_fields__", "__struct_fields__", "__attrs_attrs__", "_field_defaults")
+    markers = (
+        "__pydantic_validator__",
+        "__dataclass_fields__",
+        "__struct_fields__",
+        "__attrs_attrs__",
+        "_field_defaults",
+    )
     return any(hasattr(cls, marker) for marker in markers)
 
 
@@ -159,8 +167,8 @@ def _fields(cls: Any) -> dict[str, Shape] | None:
     """The fields that have to be compared; None if the class has no fields."""
     if not _is_record(cls):
         return None
-    if hasattr(cls, "__pydantic_fields__"):
-        forms = {name: field.annotation for name, field in cls.__pydantic_fields__.items() if not field.exclude}
+    if (fields := pydantic_fields(cls)) is not None:
+        forms = {name: field.annotation for name, field in fields.items() if not field.exclude}
     else:
         hints = _hints(cls)
         names = [field.name for field in dataclasses.fields(cls)] if dataclasses.is_dataclass(cls) else hints

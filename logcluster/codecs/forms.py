@@ -30,6 +30,14 @@ def is_pydantic(form: object) -> bool:
     return inspect.isclass(form) and hasattr(form, "__pydantic_validator__")
 
 
+def pydantic_fields(cls: Any) -> dict[str, Any] | None:
+    """The fields of a pydantic model or dataclass. Before pydantic 2.10, models have only `model_fields`."""
+    if not is_pydantic(cls):
+        return None
+    fields: dict[str, Any] = cls.__pydantic_fields__ if hasattr(cls, "__pydantic_fields__") else cls.model_fields
+    return fields
+
+
 def plain_class(cls: type) -> type:
     """A class without its type arguments. pydantic makes a subclass for each `Box[int]`."""
     return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls

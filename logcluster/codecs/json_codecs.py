@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator
-from typing import Any, get_args, get_origin
+from typing import Any, Final, get_args, get_origin
 
 import msgspec
 import msgspec.inspect
@@ -14,6 +14,15 @@ from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import alternatives, is_pydantic, type_name
 from logcluster.codecs.numbers import NULL, non_finite_in
 from logcluster.codecs.protocols import Codec
+
+_NOT_KEYS: Final = (
+    msgspec.inspect.BoolType,
+    msgspec.inspect.CollectionType,
+    msgspec.inspect.DataclassType,
+    msgspec.inspect.NamedTupleType,
+    msgspec.inspect.StructType,
+    msgspec.inspect.TupleType,
+)
 
 
 class MsgspecCodec:
@@ -53,16 +62,22 @@ def json_codec(form: Any) -> Codec[Any]:
     Raises:
         Exception: the type has no JSON form, or its annotations cannot be resolved.
     """
-    if _names_pydantic(form):
+    if is_written_by_pydantic(form):
         return _pydantic_codec(form)
-    parts = list(_parts(msgspec.inspect.type_info(form), set()))
-    if any(is_pydantic(getattr(part, "cls", None)) for part in parts):
-        return _pydantic_codec(form)
-    for part in parts:
+    for part in _parts(msgspec.inspect.type_info(form), set()):
         # msgspec accepts any class here, and would fail only on the first record.
         if isinstance(part, msgspec.inspect.CustomType) and part.cls is not object:
             raise TypeError(f"{type_name(part.cls)} has no JSON form")
+        if isinstance(part, msgspec.inspect.DictType) and isinstance(part.key_type, _NOT_KEYS):
+            raise TypeError("the keys of a dictionary must be written as strings or numbers")
     return MsgspecCodec(form)
+
+
+def is_written_by_pydantic(form: Any) -> bool:
+    """Whether a type has a class of pydantic at any depth."""
+    return _names_pydantic(form) or any(
+        is_pydantic(getattr(part, "cls", None)) for part in _parts(msgspec.inspect.type_info(form), set())
+    )
 
 
 def _pydantic_codec(form: Any) -> Codec[Any]:

@@ -10,7 +10,7 @@ from pydantic import TypeAdapter, ValidationError
 from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import type_name
 from logcluster.codecs.numbers import NULL, non_finite_in
-from logcluster.codecs.pydantic_schemas import MASK, masked_fields, reading_validator, secrets_in
+from logcluster.codecs.pydantic_schemas import MASK, check_readable, masked_fields, reading_validator, secrets_in
 from logcluster.model.errors import InvalidConfig
 
 _BYTES_HINT: Final = (
@@ -29,16 +29,18 @@ class PydanticCodec:
         check: raises if a value has the wrong class.
 
     Raises:
-        InvalidConfig: pydantic would mask a field.
+        InvalidConfig: pydantic would mask a field, or could not read what it writes.
     """
 
     def __init__(self, form: Any, check: Callable[[object], None]) -> None:
         self._adapter: TypeAdapter[Any] = TypeAdapter(form)
-        self._adapter.rebuild(raise_errors=True)
+        if hasattr(self._adapter, "rebuild"):  # from pydantic 2.10
+            self._adapter.rebuild(raise_errors=True)
         if (name := next(masked_fields(self._adapter.core_schema), None)) is not None:
             raise InvalidConfig(
                 f"`{name}` in {type_name(form)} is a secret, which pydantic would write as asterisks", hint=_SECRET_HINT
             )
+        check_readable(self._adapter.core_schema, type_name(form), is_json=True)
         self._check = check
         self._shape = Shape(form)
         self.decode: Callable[[bytes], Any] = reading_validator(self._adapter).validate_json

@@ -1,13 +1,16 @@
-"""Finds where pydantic would not read what it writes: aliases that apply in one direction, and masked secrets."""
+"""Finds where pydantic would not read what it writes, such as aliases for one direction and masked secrets."""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from enum import Enum
 from typing import Any, Final
 
 from pydantic import TypeAdapter
 from pydantic_core import SchemaValidator
+
+from logcluster.model.errors import InvalidConfig
 
 MASK: Final = b"**********"
 """What pydantic writes in place of a secret."""
@@ -72,6 +75,54 @@ def masked_fields(node: Any, name: str = "the value") -> Iterator[str]:
             others = [(name, child) for key, child in _children(node) if key != "fields" or not _is_schema(node)]
             for child_name, child in fields + others:
                 yield from masked_fields(child, child_name)
+
+
+def check_readable(schema: Any, name: str, *, is_json: bool) -> None:
+    """Raise `InvalidConfig` if a part of a core schema can never be read from what is written for it."""
+    for node, config in plain_nodes(schema, {}):
+        if reason := _unreadable(node) or (is_json and _unreadable_in_json(node, config)):
+            raise InvalidConfig(f"{name} could not be read back: {reason[0]}", hint=reason[1])
+
+
+def plain_nodes(node: Any, config: Any) -> Iterator[tuple[Any, Any]]:
+    """The written parts of a core schema, with their configuration, except those that the application converts."""
+    if type(node) in (list, tuple):
+        for item in node:
+            yield from plain_nodes(item, config)
+    elif isinstance(node, dict):
+        if _is_schema(node):
+            is_converted = node["type"] in ("function-before", "function-wrap") or node.get("custom_init")
+            decodes_bytes = node["type"] == "function-after" and node["schema"]["type"] == "bytes"
+            if is_converted or decodes_bytes or "serialization" in node or node.get("serialization_exclude"):
+                return
+            config = node.get("config", config)
+            yield node, config
+        for _, child in _children(node):
+            yield from plain_nodes(child, config)
+
+
+def _unreadable(node: Any) -> tuple[str, str] | None:
+    for name, field in _fields(node):
+        is_required = field["schema"]["type"] != "default" and field.get("required", True)
+        if (
+            is_required
+            and field.get("init") is not False
+            and (field.get("serialization_exclude") or field.get("init_only"))
+        ):
+            return f"`{name}` is required, but is not written", "give the field a default"
+    if node["type"] == "literal" and all(isinstance(one, Enum) and one != one.value for one in node["expected"]):
+        return f"pydantic does not read Literal[{node['expected'][0]}] from its value", "use a StrEnum or an IntEnum"
+    return None
+
+
+def _unreadable_in_json(node: Any, config: Any) -> tuple[str, str] | None:
+    if node["type"] == "bytes" and config.get("ser_json_bytes", "utf8") != config.get("val_json_bytes", "utf8"):
+        return "bytes are written and read in different forms", "set `ser_json_bytes` and `val_json_bytes` alike"
+    if node["type"] == "dict" and (keys := node.get("keys_schema")):
+        has_no_text = keys["type"] == "literal" and not any(isinstance(one, str) for one in keys["expected"])
+        if has_no_text or keys["type"] in ("tuple", "frozenset"):
+            return f"a {keys['type']} cannot be read from the key of a JSON object", "use strings, numbers or enums"
+    return None
 
 
 def secrets_in(plain: object) -> list[object]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from logcluster.codecs.fidelity import Shape
 from logcluster.model.errors import InvalidConfig
-from logcluster.schemas.classes import from_plain, is_model, to_plain, union_members
+from logcluster.schemas.classes import from_plain, has_excluded_fields, is_model, plain_writer, to_plain, union_members
 from logcluster.schemas.codec import Reader, TextSchemaCodec
 from logcluster.schemas.derivation import avro_schema_of
 from logcluster.schemas.descriptions import Reference, Schema
@@ -80,6 +80,7 @@ class Avro(TextSchemaCodec[Item]):
         self._class: type | None = definition if is_model(definition) else None
         self._has_class_and_text = schema is not None
         self._builders = {} if self._class is None else union_members(definition)
+        self._to_plain = plain_writer(self._class) if schema is None else to_plain
         self._shape = Shape(self._class)
         self._set_schema(definition, schema, references, avro_schema_of)
         try:
@@ -96,13 +97,17 @@ class Avro(TextSchemaCodec[Item]):
         self._data = AvroData(parsed, builders=self._builders)
         self._reader_schema = with_defaults(parsed, for_reading=True)
         self._has_text_unions = prefer_own_types(self._reader_schema)
-        self._reads_back = self._has_class_and_text or '"logicalType"' in json.dumps(parsed.expanded)
+        self._reads_back = (
+            self._has_class_and_text
+            or has_excluded_fields(self._class)
+            or '"logicalType"' in json.dumps(parsed.expanded)
+        )
         """Whether a reader may get other values than those that were written."""
 
     def _payload(self, value: Item) -> bytes:
         if self._class is not None and not isinstance(value, self._class):
             raise TypeError(f"expected {self._class.__name__}, got {type(value).__name__}")
-        plain = value if self._class is None else to_plain(value)
+        plain = value if self._class is None else self._to_plain(value)
         payload = self._data.write(plain, names_branches=self._class is None, source=self._class and value)
         # Avro's types are wider than logical types and annotations: any string passes as a UUID.
         try:
@@ -114,7 +119,7 @@ class Avro(TextSchemaCodec[Item]):
         except (ValueError, ArithmeticError) as error:
             raise ValueError(f"the value could not be read back: {error}") from None
         if self._build is not None:
-            self._shape.check(value, read)
+            self._shape.check(value, read, may_round=self._has_class_and_text)
         return payload
 
     async def _reader(self, registry: SchemaRegistry, writer: Schema) -> Reader:

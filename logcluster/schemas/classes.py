@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, NamedTuple, get_args, get_type_hints
 
 import msgspec
 
-from logcluster.codecs.forms import alternatives
+from logcluster.codecs.forms import alternatives, pydantic_fields
 
 NO_DEFAULT: Final = object()
 _LOGICAL_TYPES: Final = (bytes, bytearray, datetime.datetime, datetime.date, datetime.time, uuid.UUID, decimal.Decimal)
@@ -29,6 +29,7 @@ class Field(NamedTuple):
     """As it is written."""
     annotation: Any
     default: Any = NO_DEFAULT
+    is_excluded: bool = False
 
 
 def is_pydantic(cls: object) -> bool:
@@ -51,11 +52,12 @@ def fields_of(cls: Any) -> list[Field]:
                 field.serialization_alias or name,
                 field.annotation,
                 NO_DEFAULT if field.is_required() else _default(field.default, field.default_factory),
+                bool(field.exclude),
             )
             for name, field in cls.model_fields.items()
         ]
     if dataclasses.is_dataclass(cls):
-        hints = get_type_hints(cls)
+        hints = get_type_hints(cls, include_extras=True)
         return [
             Field(field.name, hints[field.name], _default(field.default, field.default_factory))
             for field in dataclasses.fields(cls)
@@ -71,8 +73,8 @@ def fields_of(cls: Any) -> list[Field]:
 @lru_cache(maxsize=1024)
 def attribute_names(cls: Any) -> dict[str, str]:
     """The attribute of each field, by the name that it is written with. Empty for a class without fields."""
-    if hasattr(cls, "__pydantic_fields__"):
-        return {field.serialization_alias or name: name for name, field in cls.__pydantic_fields__.items()}
+    if (fields := pydantic_fields(cls)) is not None:
+        return {field.serialization_alias or name: name for name, field in fields.items()}
     if dataclasses.is_dataclass(cls):
         return {field.name: field.name for field in dataclasses.fields(cls)}
     return dict(zip(getattr(cls, "__struct_encode_fields__", ()), getattr(cls, "__struct_fields__", ()), strict=True))
@@ -84,14 +86,18 @@ def union_members(cls: type) -> dict[str, Callable[[Any], Any]]:
     It builds an instance from a plain value. A value that does not fit is left for pydantic: releases up to 0.13.0
     stored a class under the name of the first one with the same fields.
     """
-    return {member.__name__: partial(_load_if_valid, member) for member in _union_members(cls, False, [])}
+    return {
+        member.__name__: partial(_load_if_valid, member)
+        for member, is_guessed in _members(cls, False, [])
+        if is_guessed and (is_model(member) or isinstance(member, enum.EnumMeta))
+    }
 
 
-def _union_members(form: Any, is_in_pydantic: bool, seen: list[object]) -> Iterator[type]:
+def _members(form: Any, is_in_pydantic: bool, seen: list[object]) -> Iterator[tuple[Any, bool]]:
+    """The types at any depth, and whether each is in a union that pydantic reads."""
     members = [member for member, _ in alternatives(form) if member is not type(None)]
     for member in members:
-        if is_in_pydantic and len(members) > 1 and (is_model(member) or isinstance(member, enum.EnumMeta)):
-            yield member
+        yield member, is_in_pydantic and len(members) > 1
         if (member, is_in_pydantic) in seen:
             continue
         seen.append((member, is_in_pydantic))
@@ -100,7 +106,7 @@ def _union_members(form: Any, is_in_pydantic: bool, seen: list[object]) -> Itera
             with suppress(NameError):
                 inner = tuple(field.annotation for field in fields_of(member))
         for argument in inner:
-            yield from _union_members(argument, is_in_pydantic or is_pydantic(member), seen)
+            yield from _members(argument, is_in_pydantic or is_pydantic(member), seen)
 
 
 def _load_if_valid(cls: Any, plain: Any) -> Any:
@@ -111,6 +117,8 @@ def _load_if_valid(cls: Any, plain: Any) -> Any:
 
 
 def _default(value: Any, factory: Any) -> Any:
+    if type(value).__name__ == "FieldInfo":  # pydantic's `Field` in a dataclass
+        return NO_DEFAULT if value.is_required() else _default(value.default, value.default_factory)
     if callable(factory):
         # Other factories, such as `uuid4`, would give a different schema in every process.
         return factory() if factory in _EMPTY_FACTORIES else NO_DEFAULT
@@ -120,6 +128,32 @@ def _default(value: Any, factory: Any) -> Any:
 def to_plain(value: Any) -> Any:
     """Turn instances, enums and sets into dictionaries, strings and lists, and keep what Avro represents itself."""
     return msgspec.to_builtins(value, builtin_types=_LOGICAL_TYPES, enc_hook=_dump_pydantic)
+
+
+def has_excluded_fields(cls: Any) -> bool:
+    """Whether pydantic leaves out a field at any depth, so that Avro writes its default instead."""
+    tables = (pydantic_fields(member) or {} for member, _ in _members(cls, False, []))
+    return any(field.exclude or getattr(field, "exclude_if", None) for table in tables for field in table.values())
+
+
+def plain_writer(cls: Any) -> Callable[[Any], Any]:
+    """`to_plain`, or a slower one for Structs with `omit_defaults`, since not all defaults have a form in Avro."""
+    configs = (getattr(member, "__struct_config__", None) for member, _ in _members(cls, False, []))
+    return _with_all_fields if any(config and config.omit_defaults for config in configs) else to_plain
+
+
+def _with_all_fields(value: Any) -> Any:
+    if isinstance(value, list | tuple | set | frozenset):
+        return list(map(_with_all_fields, value))
+    if isinstance(value, dict):
+        return {to_plain(key): _with_all_fields(item) for key, item in value.items()}
+    if dataclasses.is_dataclass(value):
+        return {field.name: _with_all_fields(getattr(value, field.name)) for field in dataclasses.fields(value)}
+    if not isinstance(value, msgspec.Struct) or (config := value.__struct_config__).array_like:
+        return to_plain(value)
+    fields = zip(value.__struct_encode_fields__, msgspec.structs.astuple(value), strict=True)
+    tag = {} if config.tag is None else {config.tag_field: config.tag}
+    return tag | {name: _with_all_fields(item) for name, item in fields if item is not msgspec.UNSET}
 
 
 def _dump_pydantic(value: Any) -> Any:

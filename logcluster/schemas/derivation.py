@@ -14,12 +14,16 @@ import re
 import types
 import uuid
 from collections import abc
+from contextlib import suppress
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin
 
 import msgspec
 
+from logcluster.codecs.forms import alternatives
+from logcluster.codecs.json_codecs import is_written_by_pydantic
 from logcluster.model.errors import InvalidConfig
 from logcluster.schemas.classes import NO_DEFAULT, Field, fields_of, is_model, is_pydantic, to_plain
+from logcluster.schemas.samples import written_form, written_sample
 
 _SCALARS: Final[dict[object, Any]] = {
     None: "null",
@@ -35,6 +39,8 @@ _SCALARS: Final[dict[object, Any]] = {
     uuid.UUID: {"type": "string", "logicalType": "uuid"},
     decimal.Decimal: {"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 9},
 }
+_LOCAL_TIME: Final = {"type": "long", "logicalType": "local-timestamp-micros"}
+_PYDANTIC_TIMES: Final = {"AwareDatetime": _SCALARS[datetime.datetime], "NaiveDatetime": _LOCAL_TIME}
 _ARRAYS: Final = (list, set, frozenset, abc.Sequence, abc.MutableSequence, abc.Set)
 _MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
 _ALSO_ACCEPTS: Final = {"double": "long", "array": "bytes"}
@@ -49,7 +55,10 @@ def avro_schema_of(cls: type) -> Any:
     Raises:
         InvalidConfig: The type of a field has no counterpart in Avro.
     """
-    return _AvroDerivation().schema(cls, cls.__name__)
+    try:
+        return _AvroDerivation().schema(cls, cls.__name__)
+    except RecursionError:
+        raise _unsupported(cls.__name__, "only a class can refer to itself") from None
 
 
 class _AvroDerivation:
@@ -57,11 +66,16 @@ class _AvroDerivation:
 
     def __init__(self) -> None:
         self._defined: dict[str, type] = {}
+        self._is_in_model = False
+        """Whether pydantic reads the current field."""
 
     def schema(self, annotation: Any, path: str) -> Any:
         origin, arguments = get_origin(annotation), get_args(annotation)
         if origin is Annotated:
-            return self.schema(arguments[0], path)
+            is_naive = any(isinstance(one, msgspec.Meta) and one.tz is False for one in arguments)
+            return _LOCAL_TIME if is_naive and arguments[0] is datetime.datetime else self.schema(arguments[0], path)
+        if self._is_in_model and getattr(annotation, "__name__", "") in _PYDANTIC_TIMES:
+            return _PYDANTIC_TIMES[annotation.__name__]
         if (inner := _unaliased(annotation)) is not annotation:
             return self.schema(inner, path)
         if origin in {Union, types.UnionType}:
@@ -70,7 +84,7 @@ class _AvroDerivation:
             return self._union(tuple(dict.fromkeys(map(type, arguments))), path)
         if arguments and (origin in _ARRAYS or (origin is tuple and arguments[1:] == (...,))):
             return {"type": "array", "items": self.schema(arguments[0], path)}
-        if origin in _MAPS and arguments[:1] == (str,):
+        if origin in _MAPS and arguments and _members(arguments[0]) == [str]:
             return {"type": "map", "values": self.schema(arguments[1], path)}
         if origin is None and annotation in _SCALARS:
             return _SCALARS[annotation]
@@ -112,11 +126,24 @@ class _AvroDerivation:
             return cls.__name__
         if issubclass(cls, msgspec.Struct) and cls.__struct_config__.array_like:
             raise _unsupported(path, "a Struct with array_like=True has no field names")
+        if not is_pydantic(cls) and any(map(_is_excluded, getattr(cls, "__dataclass_fields__", {}).values())):
+            raise _unsupported(path, "only a model can exclude a field")
         try:
-            fields = fields_of(cls)
+            fields = _written_fields(cls, path) if is_pydantic(cls) else fields_of(cls)
         except NameError as error:
             raise _unsupported(path, f"an annotation cannot be resolved: {error}") from None
-        return {"type": "record", "name": cls.__name__, "fields": [self._field(field, path) for field in fields]}
+        was_in_model, self._is_in_model = self._is_in_model, is_pydantic(cls)
+        described = [self._field(field, path) for field in fields if not field.is_excluded or self._has_default(field)]
+        self._is_in_model = was_in_model
+        return {"type": "record", "name": cls.__name__, "fields": described}
+
+    def _has_default(self, field: Field) -> bool:
+        """An excluded field stays in the schema if its default can be written in its place, as in release 0.13.0."""
+        trial = _AvroDerivation()
+        trial._defined = dict(self._defined)
+        with suppress(InvalidConfig, TypeError):
+            return "default" in trial._field(field, "")
+        return False
 
     def _field(self, field: Field, path: str) -> dict[str, Any]:
         path = f"{path}.{field.name}"
@@ -151,6 +178,62 @@ class _AvroDerivation:
         if _SCALARS.get(type(value)) == kind:
             return value.decode("latin-1") if isinstance(value, bytes) else value
         return NO_DEFAULT
+
+
+def _written_fields(cls: Any, path: str) -> list[Field]:
+    """The fields of a pydantic model, with the types that their serializers write."""
+    from logcluster.codecs.pydantic_schemas import check_readable, plain_nodes
+
+    cls.model_rebuild()
+    fields, written = fields_of(cls), written_sample(cls, "python")
+    if cls.__pydantic_root_model__ or not isinstance(written, dict) or written.keys() - {one.name for one in fields}:
+        raise _unsupported(path, f"{cls.__name__} is not written as its fields")
+    check_readable(cls.__pydantic_core_schema__, path, is_json=False)
+    for node, _ in plain_nodes(cls.__pydantic_core_schema__, {}):
+        if node["type"] == "dataclass" and node["schema"]["type"] == "dataclass-args":
+            names = {
+                one.get("serialization_alias", one["name"])
+                for one in node["schema"]["fields"]
+                if not one.get("init_only")
+            }
+            own = fields_of(node["cls"])
+            if not {one.name for one in own if one.default is NO_DEFAULT} <= names <= {one.name for one in own}:
+                raise _unsupported(path, f"pydantic renames or omits fields of the dataclass {node['cls'].__name__}")
+    for index, (field, name) in enumerate(zip(fields, cls.model_fields, strict=True)):
+        if field.is_excluded:
+            if _is_read_as_extra(cls, name, field.name):
+                fields[index] = field._replace(default=NO_DEFAULT)
+        elif (form := written_form(field.annotation, written.get(field.name))) is not field.annotation:
+            fields[index] = Field(field.name, form, None if field.default is None else NO_DEFAULT)
+        elif _has_set_of_classes(form) and not cls.__pydantic_decorators__.field_serializers:
+            raise _unsupported(f"{path}.{field.name}", "pydantic cannot convert a set of instances")
+    return fields
+
+
+def _is_read_as_extra(cls: Any, name: str, written: str) -> bool:
+    config, alias = cls.model_config, cls.model_fields[name].validation_alias or name
+    is_by_name = written == name and (config.get("populate_by_name") or config.get("validate_by_name"))
+    is_accepted = is_by_name or written in getattr(alias, "choices", [alias])
+    return config.get("extra") in {"allow", "forbid"} and not is_accepted
+
+
+def _has_set_of_classes(form: Any, *, is_in_set: bool = False) -> bool:
+    return any(
+        (is_in_set and is_model(member))
+        or any(
+            _has_set_of_classes(inner, is_in_set=is_in_set or get_origin(member) in (set, frozenset, abc.Set))
+            for inner in get_args(member)
+        )
+        for member in _members(form)
+    )
+
+
+def _is_excluded(field: Any) -> bool:
+    return type(field.default).__name__ == "FieldInfo" and bool(field.default.exclude)
+
+
+def _members(form: Any) -> list[Any]:
+    return [member for member, _ in alternatives(form)]
 
 
 def _kind(schema: Any) -> str:
@@ -193,8 +276,10 @@ def json_schema_of(cls: Any) -> dict[str, Any]:
         InvalidConfig: The type of a field has no counterpart in JSON.
     """
     try:
-        if is_pydantic(cls):
-            schema = cls.model_json_schema(by_alias=True, mode="serialization")
+        if is_written_by_pydantic(cls):
+            from logcluster.schemas.pydantic_derivation import pydantic_json_schema
+
+            schema = pydantic_json_schema(cls)
         else:
             schema = msgspec.json.schema(cls)
     except (TypeError, NameError, RuntimeError) as error:

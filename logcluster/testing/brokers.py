@@ -105,6 +105,8 @@ class Brokers:
             self._log.raise_failure()  # it explains whatever else went wrong
 
     def _on_loop_error(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        if isinstance(context.get("exception"), BlockingIOError) and "PollerCompletionQueue" in context["message"]:
+            return  # older releases of grpcio wake every event loop for an event that only one of them receives
         if any(broker.is_up for broker in self._brokers):
             self._log.fail("a broker", context.get("exception") or RuntimeError(context["message"]))
 

@@ -123,6 +123,6 @@ def test_the_other_ports(logcluster_cluster):
                 return (await anext(messages)).body
 
     assert asyncio.run(asyncio.wait_for(exchange(), 120)) == VALUE
-    assert "events" in command("topic", "list")
+    assert "events" in command("topic", "ls")
     request = {"Action": "CreateQueue", "QueueName": "mails"}
     assert "QueueUrl" in httpx.post(logcluster_cluster.sqs_url, data=request, timeout=120, trust_env=False).text

@@ -179,7 +179,7 @@ class Jobs:
                 for hook in self._hooks:
                     stack.enter_context(_checked(hook(argument)))
                 return self._function(argument)
-            return None  # a hook has suppressed an exception
+            return None  # type: ignore[unreachable]  # a hook has suppressed an exception
         except GeneratorExit as error:  # a future cannot carry it
             raise JobExited(describe_error(error)) from error
 
@@ -195,7 +195,7 @@ class Jobs:
                 else:
                     stack.enter_context(_checked(manager))
             return await work
-        return None  # a hook has suppressed an exception
+        return None  # type: ignore[unreachable]  # a hook has suppressed an exception
 
     def _in_task(self, job: _Job, work: Awaitable[object]) -> asyncio.Future[object]:
         """Run a coroutine in its own task, so that the job can fail even if the coroutine ignores its cancellation."""
