@@ -154,8 +154,7 @@ async def _brokers(client: Client) -> object:
 
     async def ask(broker_id: int) -> object:
         status = await client.admin.node_status(broker_id)
-        # The second parameter includes fields with default values. Its name differs in protobuf 4.
-        return MessageToDict(status, True, preserving_proto_field_name=True)
+        return MessageToDict(status, preserving_proto_field_name=True, always_print_fields_with_no_presence=True)
 
     return await _of_each_broker(client, ask)
 
