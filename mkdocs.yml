@@ -103,6 +103,7 @@ nav:
       - reference/apply.md
       - reference/amqp-exchanges.md
       - reference/amqp-import.md
+      - reference/management-api.md
       - reference/amqp-policies.md
       - reference/errors.md
       - reference/permissions.md

@@ -128,6 +128,7 @@ services:
     environment:
       LOGCLUSTER_BOOTSTRAP: logcluster-0:7070,logcluster-1:7070,logcluster-2:7070
       LOGCLUSTER_CONSOLE_HOST: 0.0.0.0
+      LOGCLUSTER_CONSOLE_ALLOW_HOST: console
       # The port is published on loopback only. Remove this before you publish it on another address.
       LOGCLUSTER_CONSOLE_ALLOW_ANONYMOUS: "true"
       LOGCLUSTER_REGISTRY_URL: http://registry:7077

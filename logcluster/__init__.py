@@ -182,11 +182,13 @@ if TYPE_CHECKING:
         ConnectionDescription as ConnectionDescription,
         Definitions as Definitions,
         Exchange as Exchange,
+        FetchedMessage as FetchedMessage,
         NamedQueue as NamedQueue,
         Owner as Owner,
         Policy as Policy,
         QueueCounts as QueueCounts,
         QueueOptions as QueueOptions,
+        QueueTotals as QueueTotals,
     )
     from logcluster.model.tls import Tls as Tls
     from logcluster.record.dead_letters import LetterHistory as LetterHistory
@@ -214,6 +216,8 @@ _NAMES = {
     "ClusterSettings": "logcluster.client.admin.node_settings",
     "CommittedOffset": "logcluster.client.admin.group_descriptions",
     "ConfigValue": "logcluster.client.admin.descriptions",
+    "FetchedMessage": "logcluster.model.routing.entries",
+    "QueueTotals": "logcluster.model.routing.entries",
     "ConnectionDescription": "logcluster.model.routing.entries",
     "ConnectionListing": "logcluster.client.admin.routing",
     "Consumer": "logcluster.client.consumer",

@@ -101,6 +101,8 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "DeclareNamedQueue": Operation.CONNECT,
         "DeleteNamedQueue": Operation.CONNECT,
         "PurgeNamedQueue": Operation.CONNECT,
+        "PublishMessage": Operation.CONNECT,
+        "GetMessages": Operation.CONNECT,
         "Bind": Operation.CONNECT,
         "Unbind": Operation.CONNECT,
     },

@@ -9,7 +9,9 @@ from typing import Any, Final
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.requests.routing import RoutingRequests
+from logcluster.broker.requests.routing_messages import MessageRequests
 from logcluster.broker.requests.routing_session import RoutingSession
+from logcluster.core.amqp.messages import Content
 from logcluster.core.catalog.policies import POLICY_CHANGES_MAX
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestTimedOut, ReservedName
 from logcluster.model.printable import truncate_utf8
@@ -25,7 +27,12 @@ from logcluster.wire.routing_entries import (
     queue_from_proto,
     queue_to_proto,
 )
-from logcluster.wire.routing_messages import QUEUES_PER_COUNT_MAX, connection_to_proto, definition_pages
+from logcluster.wire.routing_messages import (
+    QUEUES_PER_COUNT_MAX,
+    connection_to_proto,
+    counts_to_proto,
+    definition_pages,
+)
 from logcluster.wire.status import error_detail
 
 Context = Any
@@ -41,7 +48,8 @@ _REASON_SIZE_BYTES_MAX: Final = 200
 class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
     """Serves `RoutingService`; routing.proto describes the methods. A cancelled change may have been made."""
 
-    def __init__(self, requests: RoutingRequests, *, turns: LoopBudget) -> None:
+    def __init__(self, requests: RoutingRequests, messages: MessageRequests, *, turns: LoopBudget) -> None:
+        self._messages = messages
         self._requests = requests
         self._turns = turns
 
@@ -54,7 +62,8 @@ class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
         caller = caller_of(context)
         await self._requests.catch_up(caller)
         virtual_host = request.virtual_host if request.HasField("virtual_host") else None
-        found, hidden_count = self._requests.definitions(caller, virtual_host)
+        name = request.name if request.HasField("name") else None
+        found, hidden_count = self._requests.definitions(caller, virtual_host, name)
         for page in definition_pages(replace(found, bindings=()) if request.omits_bindings else found):
             yield pb.ListDefinitionsResponse(definitions=page, is_partial=hidden_count > 0)
             await self._turns.next()
@@ -79,11 +88,7 @@ class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
                 return pb.QueueCount(error=error_detail(RequestTimedOut("the queue did not respond", hint=hint)))
             except LogClusterError as error:
                 return pb.QueueCount(error=error_detail(error))
-            return pb.QueueCount(
-                ready_count=counts.ready_count,
-                unacknowledged_count=counts.unacknowledged_count,
-                consumer_count=counts.consumer_count,
-            )
+            return counts_to_proto(counts)
 
         return pb.CountQueuesResponse(counts=await fan_out(count, list(request.queues), limit=_COUNTS_AT_A_TIME))
 
@@ -160,6 +165,29 @@ class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
         stored, deleted = map(policy_from_proto, request.stored), map(policy_from_proto, request.deleted)
         await self._requests.change_policies(caller_of(context), stored, deleted)
         return pb.ChangePoliciesResponse()
+
+    async def PublishMessage(  # noqa: N802
+        self, request: pb.PublishMessageRequest, context: Context
+    ) -> pb.PublishMessageResponse:
+        session, message = await self._session(context, request.virtual_host), request.message
+        content = Content(message.exchange, message.routing_key, message.properties or bytes(2), message.body)
+        try:
+            return pb.PublishMessageResponse(is_routed=await self._messages.publish(session, content))
+        except LogClusterError as error:  # as a status, it could make the client try the next broker
+            return pb.PublishMessageResponse(error=error_detail(error))
+
+    async def GetMessages(  # noqa: N802
+        self, request: pb.GetMessagesRequest, context: Context
+    ) -> pb.GetMessagesResponse:
+        session = await self._session(context, request.queue.virtual_host)
+        outcome: Any = request.outcome or "requeue"
+        timeout_ms = remaining_ms(context)
+        taken = await self._messages.get(session, request.queue.name, request.count, outcome, timeout_ms=timeout_ms)
+        response = pb.GetMessagesResponse()
+        for delivered, content, ready_count in taken:
+            message = pb.RoutedMessage(**content._asdict())
+            response.messages.add(message=message, is_redelivered=delivered.is_redelivered, ready_count=ready_count)
+        return response
 
     async def ListConnections(  # noqa: N802
         self, request: pb.ListConnectionsRequest, context: Context

@@ -8,6 +8,7 @@ from logcluster.api.routing_service import RoutingServicer
 from logcluster.broker.coordinators.schedules.calls import count_pending
 from logcluster.broker.peers import Peers
 from logcluster.broker.requests.routing import RoutingRequests
+from logcluster.broker.requests.routing_messages import MessageRequests
 from logcluster.broker.requests.routing_session import RoutingEnvironment
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component, RpcServer
@@ -28,6 +29,7 @@ class Routing(Component):
     def __init__(self, context: NodeContext) -> None:
         self._scope = TaskScope("routing", on_fault=context.on_fault)
         self._turns = context.turns
+        self._messages = MessageRequests(context.clock, context.turns, context.pools["amqp_messages"])
         peers = Peers(context.channels, broker_id=context.node_id, clock=context.clock)
         environment = RoutingEnvironment(
             catalog=context.components.require(CatalogComponent).catalog,
@@ -49,7 +51,7 @@ class Routing(Component):
         )
 
     def add_services(self, server: RpcServer) -> None:
-        servicer = RoutingServicer(self.requests, turns=self._turns)
+        servicer = RoutingServicer(self.requests, self._messages, turns=self._turns)
         server.add_public(routing_pb2_grpc.add_RoutingServiceServicer_to_server, servicer)
 
     async def close(self) -> None:

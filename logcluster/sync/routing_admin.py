@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Literal
 
 from logcluster.client.admin.routing import ConnectionListing, DefinitionListing, RoutingAdmin as _RoutingAdmin
 from logcluster.model.errors import LogClusterError
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy, QueueCounts
+from logcluster.model.routing.entries import Binding, Exchange, FetchedMessage, NamedQueue, Policy, QueueCounts, Table
 from logcluster.sync.blocking import Blocking
 
 
@@ -20,7 +21,9 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
 
     _target: _RoutingAdmin
 
-    def definitions(self, virtual_host: str | None = None, *, with_bindings: bool = True) -> DefinitionListing:
+    def definitions(
+        self, virtual_host: str | None = None, *, with_bindings: bool = True, name: str | None = None
+    ) -> DefinitionListing:
         """Return the entries that the caller may describe, including exclusive queues, at one instant.
 
         The predeclared exchanges are not listed.
@@ -28,8 +31,10 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
         Args:
             virtual_host: Only the entries of this virtual host. By default, those of all.
             with_bindings: Whether to list the bindings, of which there can be many.
+            name: Only the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`. The
+                caller must be allowed to describe it. Brokers older than version 0.14 ignore this argument.
         """
-        return self._wait(self._target.definitions(virtual_host, with_bindings=with_bindings))
+        return self._wait(self._target.definitions(virtual_host, with_bindings=with_bindings, name=name))
 
     def count(self, queues: Iterable[NamedQueue]) -> list[QueueCounts | LogClusterError]:
         """Count the messages and consumers of queues. A queue that cannot be counted has its error in the list.
@@ -165,6 +170,50 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
             delete: The policies to delete. Only their virtual host, name and `is_operator` matter.
         """
         self._wait(self._target.change_policies(policies, delete=delete))
+
+    def publish(
+        self, exchange: str, routing_key: str, body: bytes, *, properties: Table | None = None, virtual_host: str = "/"
+    ) -> bool:
+        """Publish one message, wait until it is stored, and return whether it has reached a queue.
+
+        The call is not retried, and after an error some queues may have the message. It requires version 0.14.
+
+        Args:
+            exchange: The exchange, or an empty string for the default one.
+            routing_key: The routing key.
+            body: The body.
+            properties: AMQP's properties by name, such as `content_type` and `headers`.
+            virtual_host: The virtual host of the exchange.
+
+        Raises:
+            ExchangeNotFound: The exchange does not exist.
+            QueueFull: A length limit has refused the message.
+        """
+        return self._wait(
+            self._target.publish(exchange, routing_key, body, properties=properties, virtual_host=virtual_host)
+        )
+
+    def get(
+        self,
+        name: str,
+        *,
+        count: int = 1,
+        outcome: Literal["requeue", "ack", "reject"] = "requeue",
+        virtual_host: str = "/",
+    ) -> list[FetchedMessage]:
+        """Return the next ready messages of a queue, for inspection. It requires version 0.14.
+
+        Args:
+            name: The queue.
+            count: The most messages to return. One call returns at most 1,000, or about 4 MiB.
+            outcome: What the broker does with them before it responds. With `ack` or `reject`, they have left the
+                queue even if the response is lost.
+            virtual_host: The virtual host of the queue.
+
+        Raises:
+            QueueNotFound: The queue does not exist.
+        """
+        return self._wait(self._target.get(name, count=count, outcome=outcome, virtual_host=virtual_host))
 
     def connections(self) -> ConnectionListing:
         """Return the AMQP connections of all brokers. The result names each broker that did not respond."""

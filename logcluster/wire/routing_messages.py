@@ -1,4 +1,4 @@
-"""Converts what `RoutingService` returns besides single entries: pages of definitions, and connections."""
+"""Converts what `RoutingService` returns besides single entries: pages of definitions, counts and connections."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import fields
 from itertools import chain
 from typing import Any, Final
 
-from logcluster.model.routing.entries import ConnectionDescription, Definitions
+from logcluster.model.routing.entries import ConnectionDescription, Definitions, QueueCounts, QueueTotals
 from logcluster.wire.gen.logcluster.v1 import routing_entries_pb2 as entries_pb, routing_pb2 as pb
 from logcluster.wire.routing_entries import binding_to_proto, exchange_to_proto, policy_to_proto, queue_to_proto
 
@@ -15,6 +15,7 @@ PAGE_ENTRIES_MAX: Final = 1_000
 PAGE_SIZE_BYTES: Final = 512 << 10
 """A page is closed at this size. Its last entry may take it further."""
 QUEUES_PER_COUNT_MAX: Final = 1_000
+_TOTALS_FIELDS: Final = tuple(field.name for field in fields(QueueTotals))
 _CONNECTION_FIELDS: Final = tuple(field.name for field in fields(ConnectionDescription))
 
 
@@ -66,3 +67,25 @@ def _sendable(value: object) -> object:
     if isinstance(value, tuple):
         return [_sendable(item) for item in value]
     return value.encode(errors="backslashreplace").decode() if isinstance(value, str) else value
+
+
+def counts_to_proto(counts: QueueCounts) -> pb.QueueCount:
+    """Convert a queue's counts."""
+    totals = counts.totals
+    return pb.QueueCount(
+        ready_count=counts.ready_count,
+        unacknowledged_count=counts.unacknowledged_count,
+        consumer_count=counts.consumer_count,
+        totals=None if totals is None else pb.QueueTotals(**{name: getattr(totals, name) for name in _TOTALS_FIELDS}),
+    )
+
+
+def counts_from_proto(message: Any) -> QueueCounts:
+    """Convert a `QueueCount`, or a leader's event with the same fields."""
+    totals = {name: getattr(message.totals, name) for name in _TOTALS_FIELDS}
+    return QueueCounts(
+        ready_count=message.ready_count,
+        unacknowledged_count=message.unacknowledged_count,
+        consumer_count=message.consumer_count,
+        totals=QueueTotals(**totals) if message.HasField("totals") else None,
+    )

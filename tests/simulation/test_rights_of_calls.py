@@ -109,6 +109,8 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "DeclareNamedQueue": {"queue": {**ENTRY, "is_durable": True}},
     "DeleteNamedQueue": {"queue": GONE_ENTRY},
     "PurgeNamedQueue": {"queue": ENTRY},
+    "PublishMessage": {"virtual_host": ENTRY["virtual_host"], "message": {"routing_key": ENTRY["name"]}},
+    "GetMessages": {"queue": ENTRY, "count": 1},
     "Bind": {"binding": BINDING},
     "Unbind": {"binding": BINDING},
     "FindScheduleCoordinators": {"partitions": [IN_ORDERS]},
@@ -141,6 +143,8 @@ MORE: dict[str, list[tuple[AclOperation, ResourceType]]] = {
     "DeleteExchange": [(AclOperation.DELETE, ResourceType.TOPIC)],
     "DeleteNamedQueue": [(AclOperation.DELETE, ResourceType.TOPIC)],
     "PurgeNamedQueue": [READ_TOPIC, (AclOperation.READ, ResourceType.GROUP)],
+    "PublishMessage": [(AclOperation.WRITE, ResourceType.TOPIC)],
+    "GetMessages": [READ_TOPIC, (AclOperation.READ, ResourceType.GROUP)],
     "Bind": [READ_TOPIC, (AclOperation.WRITE, ResourceType.TOPIC)],
     "Unbind": [READ_TOPIC, (AclOperation.WRITE, ResourceType.TOPIC)],
 }

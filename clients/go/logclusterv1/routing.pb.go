@@ -26,6 +26,9 @@ type ListDefinitionsRequest struct {
 	// Absent for all virtual hosts.
 	VirtualHost   *string `protobuf:"bytes,1,opt,name=virtual_host,json=virtualHost,proto3,oneof" json:"virtual_host,omitempty"`
 	OmitsBindings bool    `protobuf:"varint,2,opt,name=omits_bindings,json=omitsBindings,proto3" json:"omits_bindings,omitempty"`
+	// Selects the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`.
+	// The call fails if the caller may not describe the name. Brokers before 0.14 ignore it.
+	Name          *string `protobuf:"bytes,3,opt,name=name,proto3,oneof" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -72,6 +75,13 @@ func (x *ListDefinitionsRequest) GetOmitsBindings() bool {
 		return x.OmitsBindings
 	}
 	return false
+}
+
+func (x *ListDefinitionsRequest) GetName() string {
+	if x != nil && x.Name != nil {
+		return *x.Name
+	}
+	return ""
 }
 
 // A part of the snapshot.
@@ -231,8 +241,10 @@ type QueueCount struct {
 	ReadyCount          int64        `protobuf:"varint,2,opt,name=ready_count,json=readyCount,proto3" json:"ready_count,omitempty"`
 	UnacknowledgedCount int64        `protobuf:"varint,3,opt,name=unacknowledged_count,json=unacknowledgedCount,proto3" json:"unacknowledged_count,omitempty"`
 	ConsumerCount       int64        `protobuf:"varint,4,opt,name=consumer_count,json=consumerCount,proto3" json:"consumer_count,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Absent for an exclusive queue, on a standby, and from brokers before 0.14.
+	Totals        *QueueTotals `protobuf:"bytes,5,opt,name=totals,proto3" json:"totals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueCount) Reset() {
@@ -293,6 +305,92 @@ func (x *QueueCount) GetConsumerCount() int64 {
 	return 0
 }
 
+func (x *QueueCount) GetTotals() *QueueTotals {
+	if x != nil {
+		return x.Totals
+	}
+	return nil
+}
+
+// Counters for rates. Except for the first, they cover only the current process of the leader.
+type QueueTotals struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The end offset of the queue's log.
+	PublishedCount    int64 `protobuf:"varint,1,opt,name=published_count,json=publishedCount,proto3" json:"published_count,omitempty"`
+	DeliveredCount    int64 `protobuf:"varint,2,opt,name=delivered_count,json=deliveredCount,proto3" json:"delivered_count,omitempty"`
+	RedeliveredCount  int64 `protobuf:"varint,3,opt,name=redelivered_count,json=redeliveredCount,proto3" json:"redelivered_count,omitempty"`
+	AcknowledgedCount int64 `protobuf:"varint,4,opt,name=acknowledged_count,json=acknowledgedCount,proto3" json:"acknowledged_count,omitempty"`
+	// The leader.
+	BrokerId      int32 `protobuf:"varint,5,opt,name=broker_id,json=brokerId,proto3" json:"broker_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueTotals) Reset() {
+	*x = QueueTotals{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueTotals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueTotals) ProtoMessage() {}
+
+func (x *QueueTotals) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueTotals.ProtoReflect.Descriptor instead.
+func (*QueueTotals) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *QueueTotals) GetPublishedCount() int64 {
+	if x != nil {
+		return x.PublishedCount
+	}
+	return 0
+}
+
+func (x *QueueTotals) GetDeliveredCount() int64 {
+	if x != nil {
+		return x.DeliveredCount
+	}
+	return 0
+}
+
+func (x *QueueTotals) GetRedeliveredCount() int64 {
+	if x != nil {
+		return x.RedeliveredCount
+	}
+	return 0
+}
+
+func (x *QueueTotals) GetAcknowledgedCount() int64 {
+	if x != nil {
+		return x.AcknowledgedCount
+	}
+	return 0
+}
+
+func (x *QueueTotals) GetBrokerId() int32 {
+	if x != nil {
+		return x.BrokerId
+	}
+	return 0
+}
+
 type CountQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the request.
@@ -303,7 +401,7 @@ type CountQueuesResponse struct {
 
 func (x *CountQueuesResponse) Reset() {
 	*x = CountQueuesResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[5]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -315,7 +413,7 @@ func (x *CountQueuesResponse) String() string {
 func (*CountQueuesResponse) ProtoMessage() {}
 
 func (x *CountQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[5]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +426,7 @@ func (x *CountQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQueuesResponse.ProtoReflect.Descriptor instead.
 func (*CountQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CountQueuesResponse) GetCounts() []*QueueCount {
@@ -347,7 +445,7 @@ type CreateVirtualHostRequest struct {
 
 func (x *CreateVirtualHostRequest) Reset() {
 	*x = CreateVirtualHostRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[6]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +457,7 @@ func (x *CreateVirtualHostRequest) String() string {
 func (*CreateVirtualHostRequest) ProtoMessage() {}
 
 func (x *CreateVirtualHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[6]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +470,7 @@ func (x *CreateVirtualHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVirtualHostRequest.ProtoReflect.Descriptor instead.
 func (*CreateVirtualHostRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{6}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CreateVirtualHostRequest) GetName() string {
@@ -390,7 +488,7 @@ type CreateVirtualHostResponse struct {
 
 func (x *CreateVirtualHostResponse) Reset() {
 	*x = CreateVirtualHostResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[7]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +500,7 @@ func (x *CreateVirtualHostResponse) String() string {
 func (*CreateVirtualHostResponse) ProtoMessage() {}
 
 func (x *CreateVirtualHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[7]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +513,7 @@ func (x *CreateVirtualHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVirtualHostResponse.ProtoReflect.Descriptor instead.
 func (*CreateVirtualHostResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{7}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{8}
 }
 
 type DeleteVirtualHostRequest struct {
@@ -427,7 +525,7 @@ type DeleteVirtualHostRequest struct {
 
 func (x *DeleteVirtualHostRequest) Reset() {
 	*x = DeleteVirtualHostRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[8]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -439,7 +537,7 @@ func (x *DeleteVirtualHostRequest) String() string {
 func (*DeleteVirtualHostRequest) ProtoMessage() {}
 
 func (x *DeleteVirtualHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[8]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -452,7 +550,7 @@ func (x *DeleteVirtualHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVirtualHostRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVirtualHostRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{8}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteVirtualHostRequest) GetName() string {
@@ -470,7 +568,7 @@ type DeleteVirtualHostResponse struct {
 
 func (x *DeleteVirtualHostResponse) Reset() {
 	*x = DeleteVirtualHostResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[9]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +580,7 @@ func (x *DeleteVirtualHostResponse) String() string {
 func (*DeleteVirtualHostResponse) ProtoMessage() {}
 
 func (x *DeleteVirtualHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[9]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +593,7 @@ func (x *DeleteVirtualHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVirtualHostResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVirtualHostResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{9}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{10}
 }
 
 type DeclareExchangeRequest struct {
@@ -507,7 +605,7 @@ type DeclareExchangeRequest struct {
 
 func (x *DeclareExchangeRequest) Reset() {
 	*x = DeclareExchangeRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[10]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +617,7 @@ func (x *DeclareExchangeRequest) String() string {
 func (*DeclareExchangeRequest) ProtoMessage() {}
 
 func (x *DeclareExchangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[10]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +630,7 @@ func (x *DeclareExchangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareExchangeRequest.ProtoReflect.Descriptor instead.
 func (*DeclareExchangeRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{10}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeclareExchangeRequest) GetExchange() *ExchangeEntry {
@@ -550,7 +648,7 @@ type DeclareExchangeResponse struct {
 
 func (x *DeclareExchangeResponse) Reset() {
 	*x = DeclareExchangeResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[11]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +660,7 @@ func (x *DeclareExchangeResponse) String() string {
 func (*DeclareExchangeResponse) ProtoMessage() {}
 
 func (x *DeclareExchangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[11]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +673,7 @@ func (x *DeclareExchangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareExchangeResponse.ProtoReflect.Descriptor instead.
 func (*DeclareExchangeResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{11}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{12}
 }
 
 type DeleteExchangeRequest struct {
@@ -590,7 +688,7 @@ type DeleteExchangeRequest struct {
 
 func (x *DeleteExchangeRequest) Reset() {
 	*x = DeleteExchangeRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[12]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -602,7 +700,7 @@ func (x *DeleteExchangeRequest) String() string {
 func (*DeleteExchangeRequest) ProtoMessage() {}
 
 func (x *DeleteExchangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[12]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -615,7 +713,7 @@ func (x *DeleteExchangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteExchangeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteExchangeRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{12}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteExchangeRequest) GetVirtualHost() string {
@@ -647,7 +745,7 @@ type DeleteExchangeResponse struct {
 
 func (x *DeleteExchangeResponse) Reset() {
 	*x = DeleteExchangeResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[13]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +757,7 @@ func (x *DeleteExchangeResponse) String() string {
 func (*DeleteExchangeResponse) ProtoMessage() {}
 
 func (x *DeleteExchangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[13]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +770,7 @@ func (x *DeleteExchangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteExchangeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteExchangeResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{13}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{14}
 }
 
 type DeclareNamedQueueRequest struct {
@@ -684,7 +782,7 @@ type DeclareNamedQueueRequest struct {
 
 func (x *DeclareNamedQueueRequest) Reset() {
 	*x = DeclareNamedQueueRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[14]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +794,7 @@ func (x *DeclareNamedQueueRequest) String() string {
 func (*DeclareNamedQueueRequest) ProtoMessage() {}
 
 func (x *DeclareNamedQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[14]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +807,7 @@ func (x *DeclareNamedQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareNamedQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeclareNamedQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{14}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeclareNamedQueueRequest) GetQueue() *QueueEntry {
@@ -728,7 +826,7 @@ type DeclareNamedQueueResponse struct {
 
 func (x *DeclareNamedQueueResponse) Reset() {
 	*x = DeclareNamedQueueResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[15]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +838,7 @@ func (x *DeclareNamedQueueResponse) String() string {
 func (*DeclareNamedQueueResponse) ProtoMessage() {}
 
 func (x *DeclareNamedQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[15]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +851,7 @@ func (x *DeclareNamedQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareNamedQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeclareNamedQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{15}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeclareNamedQueueResponse) GetQueue() *QueueEntry {
@@ -776,7 +874,7 @@ type DeleteNamedQueueRequest struct {
 
 func (x *DeleteNamedQueueRequest) Reset() {
 	*x = DeleteNamedQueueRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[16]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +886,7 @@ func (x *DeleteNamedQueueRequest) String() string {
 func (*DeleteNamedQueueRequest) ProtoMessage() {}
 
 func (x *DeleteNamedQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[16]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +899,7 @@ func (x *DeleteNamedQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamedQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNamedQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{16}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteNamedQueueRequest) GetQueue() *QueueName {
@@ -833,7 +931,7 @@ type DeleteNamedQueueResponse struct {
 
 func (x *DeleteNamedQueueResponse) Reset() {
 	*x = DeleteNamedQueueResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[17]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +943,7 @@ func (x *DeleteNamedQueueResponse) String() string {
 func (*DeleteNamedQueueResponse) ProtoMessage() {}
 
 func (x *DeleteNamedQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[17]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +956,7 @@ func (x *DeleteNamedQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamedQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamedQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{17}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{18}
 }
 
 type PurgeNamedQueueRequest struct {
@@ -870,7 +968,7 @@ type PurgeNamedQueueRequest struct {
 
 func (x *PurgeNamedQueueRequest) Reset() {
 	*x = PurgeNamedQueueRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[18]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +980,7 @@ func (x *PurgeNamedQueueRequest) String() string {
 func (*PurgeNamedQueueRequest) ProtoMessage() {}
 
 func (x *PurgeNamedQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[18]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +993,7 @@ func (x *PurgeNamedQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeNamedQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeNamedQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{18}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PurgeNamedQueueRequest) GetQueue() *QueueName {
@@ -914,7 +1012,7 @@ type PurgeNamedQueueResponse struct {
 
 func (x *PurgeNamedQueueResponse) Reset() {
 	*x = PurgeNamedQueueResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[19]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +1024,7 @@ func (x *PurgeNamedQueueResponse) String() string {
 func (*PurgeNamedQueueResponse) ProtoMessage() {}
 
 func (x *PurgeNamedQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[19]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +1037,7 @@ func (x *PurgeNamedQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeNamedQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeNamedQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{19}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PurgeNamedQueueResponse) GetPurgedCount() int64 {
@@ -958,7 +1056,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[20]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1068,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[20]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1081,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{20}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BindRequest) GetBinding() *BindingEntry {
@@ -1001,7 +1099,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[21]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1111,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[21]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1124,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{21}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{22}
 }
 
 type UnbindRequest struct {
@@ -1038,7 +1136,7 @@ type UnbindRequest struct {
 
 func (x *UnbindRequest) Reset() {
 	*x = UnbindRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[22]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1148,7 @@ func (x *UnbindRequest) String() string {
 func (*UnbindRequest) ProtoMessage() {}
 
 func (x *UnbindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[22]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1161,7 @@ func (x *UnbindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbindRequest.ProtoReflect.Descriptor instead.
 func (*UnbindRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{22}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UnbindRequest) GetBinding() *BindingEntry {
@@ -1081,7 +1179,7 @@ type UnbindResponse struct {
 
 func (x *UnbindResponse) Reset() {
 	*x = UnbindResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[23]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1191,7 @@ func (x *UnbindResponse) String() string {
 func (*UnbindResponse) ProtoMessage() {}
 
 func (x *UnbindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[23]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1204,7 @@ func (x *UnbindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbindResponse.ProtoReflect.Descriptor instead.
 func (*UnbindResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{23}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{24}
 }
 
 type ChangePoliciesRequest struct {
@@ -1121,7 +1219,7 @@ type ChangePoliciesRequest struct {
 
 func (x *ChangePoliciesRequest) Reset() {
 	*x = ChangePoliciesRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1231,7 @@ func (x *ChangePoliciesRequest) String() string {
 func (*ChangePoliciesRequest) ProtoMessage() {}
 
 func (x *ChangePoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[24]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1244,7 @@ func (x *ChangePoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangePoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ChangePoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{24}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ChangePoliciesRequest) GetStored() []*PolicyEntry {
@@ -1171,7 +1269,7 @@ type ChangePoliciesResponse struct {
 
 func (x *ChangePoliciesResponse) Reset() {
 	*x = ChangePoliciesResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1281,7 @@ func (x *ChangePoliciesResponse) String() string {
 func (*ChangePoliciesResponse) ProtoMessage() {}
 
 func (x *ChangePoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[25]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1294,347 @@ func (x *ChangePoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangePoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ChangePoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{25}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{26}
+}
+
+type RoutedMessage struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Exchange   string                 `protobuf:"bytes,1,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	RoutingKey string                 `protobuf:"bytes,2,opt,name=routing_key,json=routingKey,proto3" json:"routing_key,omitempty"`
+	// The property flags and the property list of an AMQP 0-9-1 content header. Empty for none.
+	Properties    []byte `protobuf:"bytes,3,opt,name=properties,proto3" json:"properties,omitempty"`
+	Body          []byte `protobuf:"bytes,4,opt,name=body,proto3" json:"body,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoutedMessage) Reset() {
+	*x = RoutedMessage{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoutedMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoutedMessage) ProtoMessage() {}
+
+func (x *RoutedMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoutedMessage.ProtoReflect.Descriptor instead.
+func (*RoutedMessage) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *RoutedMessage) GetExchange() string {
+	if x != nil {
+		return x.Exchange
+	}
+	return ""
+}
+
+func (x *RoutedMessage) GetRoutingKey() string {
+	if x != nil {
+		return x.RoutingKey
+	}
+	return ""
+}
+
+func (x *RoutedMessage) GetProperties() []byte {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
+func (x *RoutedMessage) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+type PublishMessageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	VirtualHost   string                 `protobuf:"bytes,1,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"`
+	Message       *RoutedMessage         `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishMessageRequest) Reset() {
+	*x = PublishMessageRequest{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishMessageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishMessageRequest) ProtoMessage() {}
+
+func (x *PublishMessageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishMessageRequest.ProtoReflect.Descriptor instead.
+func (*PublishMessageRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *PublishMessageRequest) GetVirtualHost() string {
+	if x != nil {
+		return x.VirtualHost
+	}
+	return ""
+}
+
+func (x *PublishMessageRequest) GetMessage() *RoutedMessage {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+type PublishMessageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If one queue has failed, others may have stored the message.
+	Error         *ErrorDetail `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	IsRouted      bool         `protobuf:"varint,2,opt,name=is_routed,json=isRouted,proto3" json:"is_routed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishMessageResponse) Reset() {
+	*x = PublishMessageResponse{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishMessageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishMessageResponse) ProtoMessage() {}
+
+func (x *PublishMessageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishMessageResponse.ProtoReflect.Descriptor instead.
+func (*PublishMessageResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *PublishMessageResponse) GetError() *ErrorDetail {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *PublishMessageResponse) GetIsRouted() bool {
+	if x != nil {
+		return x.IsRouted
+	}
+	return false
+}
+
+type GetMessagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Queue *QueueName             `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Count int32                  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// "requeue" (the default), "ack" or "reject".
+	Outcome       string `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMessagesRequest) Reset() {
+	*x = GetMessagesRequest{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMessagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMessagesRequest) ProtoMessage() {}
+
+func (x *GetMessagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMessagesRequest.ProtoReflect.Descriptor instead.
+func (*GetMessagesRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *GetMessagesRequest) GetQueue() *QueueName {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+func (x *GetMessagesRequest) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *GetMessagesRequest) GetOutcome() string {
+	if x != nil {
+		return x.Outcome
+	}
+	return ""
+}
+
+type FetchedMessage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Message       *RoutedMessage         `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	IsRedelivered bool                   `protobuf:"varint,2,opt,name=is_redelivered,json=isRedelivered,proto3" json:"is_redelivered,omitempty"`
+	// The ready messages behind this one.
+	ReadyCount    int64 `protobuf:"varint,3,opt,name=ready_count,json=readyCount,proto3" json:"ready_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchedMessage) Reset() {
+	*x = FetchedMessage{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchedMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchedMessage) ProtoMessage() {}
+
+func (x *FetchedMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchedMessage.ProtoReflect.Descriptor instead.
+func (*FetchedMessage) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *FetchedMessage) GetMessage() *RoutedMessage {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *FetchedMessage) GetIsRedelivered() bool {
+	if x != nil {
+		return x.IsRedelivered
+	}
+	return false
+}
+
+func (x *FetchedMessage) GetReadyCount() int64 {
+	if x != nil {
+		return x.ReadyCount
+	}
+	return 0
+}
+
+type GetMessagesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Messages      []*FetchedMessage      `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMessagesResponse) Reset() {
+	*x = GetMessagesResponse{}
+	mi := &file_logcluster_v1_routing_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMessagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMessagesResponse) ProtoMessage() {}
+
+func (x *GetMessagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_routing_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMessagesResponse.ProtoReflect.Descriptor instead.
+func (*GetMessagesResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *GetMessagesResponse) GetMessages() []*FetchedMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
 }
 
 type ListConnectionsRequest struct {
@@ -1207,7 +1645,7 @@ type ListConnectionsRequest struct {
 
 func (x *ListConnectionsRequest) Reset() {
 	*x = ListConnectionsRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1657,7 @@ func (x *ListConnectionsRequest) String() string {
 func (*ListConnectionsRequest) ProtoMessage() {}
 
 func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[26]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1670,7 @@ func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{26}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{33}
 }
 
 // A client's connection to a listener.
@@ -1264,7 +1702,7 @@ type ListenerConnection struct {
 
 func (x *ListenerConnection) Reset() {
 	*x = ListenerConnection{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1714,7 @@ func (x *ListenerConnection) String() string {
 func (*ListenerConnection) ProtoMessage() {}
 
 func (x *ListenerConnection) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[27]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1727,7 @@ func (x *ListenerConnection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenerConnection.ProtoReflect.Descriptor instead.
 func (*ListenerConnection) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{27}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListenerConnection) GetBrokerId() int32 {
@@ -1413,7 +1851,7 @@ type ListConnectionsResponse struct {
 
 func (x *ListConnectionsResponse) Reset() {
 	*x = ListConnectionsResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1863,7 @@ func (x *ListConnectionsResponse) String() string {
 func (*ListConnectionsResponse) ProtoMessage() {}
 
 func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[28]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1876,7 @@ func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*ListConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListConnectionsResponse) GetConnections() []*ListenerConnection {
@@ -1459,7 +1897,7 @@ type CloseConnectionRequest struct {
 
 func (x *CloseConnectionRequest) Reset() {
 	*x = CloseConnectionRequest{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[29]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1909,7 @@ func (x *CloseConnectionRequest) String() string {
 func (*CloseConnectionRequest) ProtoMessage() {}
 
 func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[29]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1922,7 @@ func (x *CloseConnectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConnectionRequest.ProtoReflect.Descriptor instead.
 func (*CloseConnectionRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{29}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CloseConnectionRequest) GetConnectionId() uint64 {
@@ -1509,7 +1947,7 @@ type CloseConnectionResponse struct {
 
 func (x *CloseConnectionResponse) Reset() {
 	*x = CloseConnectionResponse{}
-	mi := &file_logcluster_v1_routing_proto_msgTypes[30]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1959,7 @@ func (x *CloseConnectionResponse) String() string {
 func (*CloseConnectionResponse) ProtoMessage() {}
 
 func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_routing_proto_msgTypes[30]
+	mi := &file_logcluster_v1_routing_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,18 +1972,20 @@ func (x *CloseConnectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConnectionResponse.ProtoReflect.Descriptor instead.
 func (*CloseConnectionResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{30}
+	return file_logcluster_v1_routing_proto_rawDescGZIP(), []int{37}
 }
 
 var File_logcluster_v1_routing_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\n" +
-	"\x1blogcluster/v1/routing.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a#logcluster/v1/routing_entries.proto\"x\n" +
+	"\x1blogcluster/v1/routing.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a#logcluster/v1/routing_entries.proto\"\x9a\x01\n" +
 	"\x16ListDefinitionsRequest\x12&\n" +
 	"\fvirtual_host\x18\x01 \x01(\tH\x00R\vvirtualHost\x88\x01\x01\x12%\n" +
-	"\x0eomits_bindings\x18\x02 \x01(\bR\romitsBindingsB\x0f\n" +
-	"\r_virtual_host\"}\n" +
+	"\x0eomits_bindings\x18\x02 \x01(\bR\romitsBindings\x12\x17\n" +
+	"\x04name\x18\x03 \x01(\tH\x01R\x04name\x88\x01\x01B\x0f\n" +
+	"\r_virtual_hostB\a\n" +
+	"\x05_name\"}\n" +
 	"\x17ListDefinitionsResponse\x12C\n" +
 	"\vdefinitions\x18\x01 \x01(\v2!.logcluster.v1.RoutingDefinitionsR\vdefinitions\x12\x1d\n" +
 	"\n" +
@@ -1554,14 +1994,21 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\fvirtual_host\x18\x01 \x01(\tR\vvirtualHost\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"F\n" +
 	"\x12CountQueuesRequest\x120\n" +
-	"\x06queues\x18\x01 \x03(\v2\x18.logcluster.v1.QueueNameR\x06queues\"\xb9\x01\n" +
+	"\x06queues\x18\x01 \x03(\v2\x18.logcluster.v1.QueueNameR\x06queues\"\xed\x01\n" +
 	"\n" +
 	"QueueCount\x120\n" +
 	"\x05error\x18\x01 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\x12\x1f\n" +
 	"\vready_count\x18\x02 \x01(\x03R\n" +
 	"readyCount\x121\n" +
 	"\x14unacknowledged_count\x18\x03 \x01(\x03R\x13unacknowledgedCount\x12%\n" +
-	"\x0econsumer_count\x18\x04 \x01(\x03R\rconsumerCount\"H\n" +
+	"\x0econsumer_count\x18\x04 \x01(\x03R\rconsumerCount\x122\n" +
+	"\x06totals\x18\x05 \x01(\v2\x1a.logcluster.v1.QueueTotalsR\x06totals\"\xd8\x01\n" +
+	"\vQueueTotals\x12'\n" +
+	"\x0fpublished_count\x18\x01 \x01(\x03R\x0epublishedCount\x12'\n" +
+	"\x0fdelivered_count\x18\x02 \x01(\x03R\x0edeliveredCount\x12+\n" +
+	"\x11redelivered_count\x18\x03 \x01(\x03R\x10redeliveredCount\x12-\n" +
+	"\x12acknowledged_count\x18\x04 \x01(\x03R\x11acknowledgedCount\x12\x1b\n" +
+	"\tbroker_id\x18\x05 \x01(\x05R\bbrokerId\"H\n" +
 	"\x13CountQueuesResponse\x121\n" +
 	"\x06counts\x18\x01 \x03(\v2\x19.logcluster.v1.QueueCountR\x06counts\".\n" +
 	"\x18CreateVirtualHostRequest\x12\x12\n" +
@@ -1600,7 +2047,32 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\x15ChangePoliciesRequest\x122\n" +
 	"\x06stored\x18\x01 \x03(\v2\x1a.logcluster.v1.PolicyEntryR\x06stored\x124\n" +
 	"\adeleted\x18\x02 \x03(\v2\x1a.logcluster.v1.PolicyEntryR\adeleted\"\x18\n" +
-	"\x16ChangePoliciesResponse\"\x18\n" +
+	"\x16ChangePoliciesResponse\"\x80\x01\n" +
+	"\rRoutedMessage\x12\x1a\n" +
+	"\bexchange\x18\x01 \x01(\tR\bexchange\x12\x1f\n" +
+	"\vrouting_key\x18\x02 \x01(\tR\n" +
+	"routingKey\x12\x1e\n" +
+	"\n" +
+	"properties\x18\x03 \x01(\fR\n" +
+	"properties\x12\x12\n" +
+	"\x04body\x18\x04 \x01(\fR\x04body\"r\n" +
+	"\x15PublishMessageRequest\x12!\n" +
+	"\fvirtual_host\x18\x01 \x01(\tR\vvirtualHost\x126\n" +
+	"\amessage\x18\x02 \x01(\v2\x1c.logcluster.v1.RoutedMessageR\amessage\"g\n" +
+	"\x16PublishMessageResponse\x120\n" +
+	"\x05error\x18\x01 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\x12\x1b\n" +
+	"\tis_routed\x18\x02 \x01(\bR\bisRouted\"t\n" +
+	"\x12GetMessagesRequest\x12.\n" +
+	"\x05queue\x18\x01 \x01(\v2\x18.logcluster.v1.QueueNameR\x05queue\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\x12\x18\n" +
+	"\aoutcome\x18\x03 \x01(\tR\aoutcome\"\x90\x01\n" +
+	"\x0eFetchedMessage\x126\n" +
+	"\amessage\x18\x01 \x01(\v2\x1c.logcluster.v1.RoutedMessageR\amessage\x12%\n" +
+	"\x0eis_redelivered\x18\x02 \x01(\bR\risRedelivered\x12\x1f\n" +
+	"\vready_count\x18\x03 \x01(\x03R\n" +
+	"readyCount\"P\n" +
+	"\x13GetMessagesResponse\x129\n" +
+	"\bmessages\x18\x01 \x03(\v2\x1d.logcluster.v1.FetchedMessageR\bmessages\"\x18\n" +
 	"\x16ListConnectionsRequest\"\x9c\x04\n" +
 	"\x12ListenerConnection\x12\x1b\n" +
 	"\tbroker_id\x18\x01 \x01(\x05R\bbrokerId\x12#\n" +
@@ -1626,8 +2098,7 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\x16CloseConnectionRequest\x12#\n" +
 	"\rconnection_id\x18\x01 \x01(\x04R\fconnectionId\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x19\n" +
-	"\x17CloseConnectionResponse2\xb7\n" +
-	"\n" +
+	"\x17CloseConnectionResponse2\xec\v\n" +
 	"\x0eRoutingService\x12b\n" +
 	"\x0fListDefinitions\x12%.logcluster.v1.ListDefinitionsRequest\x1a&.logcluster.v1.ListDefinitionsResponse0\x01\x12T\n" +
 	"\vCountQueues\x12!.logcluster.v1.CountQueuesRequest\x1a\".logcluster.v1.CountQueuesResponse\x12f\n" +
@@ -1640,7 +2111,9 @@ const file_logcluster_v1_routing_proto_rawDesc = "" +
 	"\x0fPurgeNamedQueue\x12%.logcluster.v1.PurgeNamedQueueRequest\x1a&.logcluster.v1.PurgeNamedQueueResponse\x12?\n" +
 	"\x04Bind\x12\x1a.logcluster.v1.BindRequest\x1a\x1b.logcluster.v1.BindResponse\x12E\n" +
 	"\x06Unbind\x12\x1c.logcluster.v1.UnbindRequest\x1a\x1d.logcluster.v1.UnbindResponse\x12]\n" +
-	"\x0eChangePolicies\x12$.logcluster.v1.ChangePoliciesRequest\x1a%.logcluster.v1.ChangePoliciesResponse\x12b\n" +
+	"\x0eChangePolicies\x12$.logcluster.v1.ChangePoliciesRequest\x1a%.logcluster.v1.ChangePoliciesResponse\x12]\n" +
+	"\x0ePublishMessage\x12$.logcluster.v1.PublishMessageRequest\x1a%.logcluster.v1.PublishMessageResponse\x12T\n" +
+	"\vGetMessages\x12!.logcluster.v1.GetMessagesRequest\x1a\".logcluster.v1.GetMessagesResponse\x12b\n" +
 	"\x0fListConnections\x12%.logcluster.v1.ListConnectionsRequest\x1a&.logcluster.v1.ListConnectionsResponse0\x01\x12`\n" +
 	"\x0fCloseConnection\x12%.logcluster.v1.CloseConnectionRequest\x1a&.logcluster.v1.CloseConnectionResponseB\xa2\x01\n" +
 	"\x11com.logcluster.v1B\fRoutingProtoP\x01Z*logcluster.example/clients/go/logclusterv1\xa2\x02\x03LXX\xaa\x02\rLogcluster.V1\xca\x02\rLogcluster\\V1\xe2\x02\x19Logcluster\\V1\\GPBMetadata\xea\x02\x0eLogcluster::V1b\x06proto3"
@@ -1657,94 +2130,111 @@ func file_logcluster_v1_routing_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_routing_proto_rawDescData
 }
 
-var file_logcluster_v1_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_logcluster_v1_routing_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_logcluster_v1_routing_proto_goTypes = []any{
 	(*ListDefinitionsRequest)(nil),    // 0: logcluster.v1.ListDefinitionsRequest
 	(*ListDefinitionsResponse)(nil),   // 1: logcluster.v1.ListDefinitionsResponse
 	(*QueueName)(nil),                 // 2: logcluster.v1.QueueName
 	(*CountQueuesRequest)(nil),        // 3: logcluster.v1.CountQueuesRequest
 	(*QueueCount)(nil),                // 4: logcluster.v1.QueueCount
-	(*CountQueuesResponse)(nil),       // 5: logcluster.v1.CountQueuesResponse
-	(*CreateVirtualHostRequest)(nil),  // 6: logcluster.v1.CreateVirtualHostRequest
-	(*CreateVirtualHostResponse)(nil), // 7: logcluster.v1.CreateVirtualHostResponse
-	(*DeleteVirtualHostRequest)(nil),  // 8: logcluster.v1.DeleteVirtualHostRequest
-	(*DeleteVirtualHostResponse)(nil), // 9: logcluster.v1.DeleteVirtualHostResponse
-	(*DeclareExchangeRequest)(nil),    // 10: logcluster.v1.DeclareExchangeRequest
-	(*DeclareExchangeResponse)(nil),   // 11: logcluster.v1.DeclareExchangeResponse
-	(*DeleteExchangeRequest)(nil),     // 12: logcluster.v1.DeleteExchangeRequest
-	(*DeleteExchangeResponse)(nil),    // 13: logcluster.v1.DeleteExchangeResponse
-	(*DeclareNamedQueueRequest)(nil),  // 14: logcluster.v1.DeclareNamedQueueRequest
-	(*DeclareNamedQueueResponse)(nil), // 15: logcluster.v1.DeclareNamedQueueResponse
-	(*DeleteNamedQueueRequest)(nil),   // 16: logcluster.v1.DeleteNamedQueueRequest
-	(*DeleteNamedQueueResponse)(nil),  // 17: logcluster.v1.DeleteNamedQueueResponse
-	(*PurgeNamedQueueRequest)(nil),    // 18: logcluster.v1.PurgeNamedQueueRequest
-	(*PurgeNamedQueueResponse)(nil),   // 19: logcluster.v1.PurgeNamedQueueResponse
-	(*BindRequest)(nil),               // 20: logcluster.v1.BindRequest
-	(*BindResponse)(nil),              // 21: logcluster.v1.BindResponse
-	(*UnbindRequest)(nil),             // 22: logcluster.v1.UnbindRequest
-	(*UnbindResponse)(nil),            // 23: logcluster.v1.UnbindResponse
-	(*ChangePoliciesRequest)(nil),     // 24: logcluster.v1.ChangePoliciesRequest
-	(*ChangePoliciesResponse)(nil),    // 25: logcluster.v1.ChangePoliciesResponse
-	(*ListConnectionsRequest)(nil),    // 26: logcluster.v1.ListConnectionsRequest
-	(*ListenerConnection)(nil),        // 27: logcluster.v1.ListenerConnection
-	(*ListConnectionsResponse)(nil),   // 28: logcluster.v1.ListConnectionsResponse
-	(*CloseConnectionRequest)(nil),    // 29: logcluster.v1.CloseConnectionRequest
-	(*CloseConnectionResponse)(nil),   // 30: logcluster.v1.CloseConnectionResponse
-	(*RoutingDefinitions)(nil),        // 31: logcluster.v1.RoutingDefinitions
-	(*ErrorDetail)(nil),               // 32: logcluster.v1.ErrorDetail
-	(*ExchangeEntry)(nil),             // 33: logcluster.v1.ExchangeEntry
-	(*QueueEntry)(nil),                // 34: logcluster.v1.QueueEntry
-	(*BindingEntry)(nil),              // 35: logcluster.v1.BindingEntry
-	(*PolicyEntry)(nil),               // 36: logcluster.v1.PolicyEntry
+	(*QueueTotals)(nil),               // 5: logcluster.v1.QueueTotals
+	(*CountQueuesResponse)(nil),       // 6: logcluster.v1.CountQueuesResponse
+	(*CreateVirtualHostRequest)(nil),  // 7: logcluster.v1.CreateVirtualHostRequest
+	(*CreateVirtualHostResponse)(nil), // 8: logcluster.v1.CreateVirtualHostResponse
+	(*DeleteVirtualHostRequest)(nil),  // 9: logcluster.v1.DeleteVirtualHostRequest
+	(*DeleteVirtualHostResponse)(nil), // 10: logcluster.v1.DeleteVirtualHostResponse
+	(*DeclareExchangeRequest)(nil),    // 11: logcluster.v1.DeclareExchangeRequest
+	(*DeclareExchangeResponse)(nil),   // 12: logcluster.v1.DeclareExchangeResponse
+	(*DeleteExchangeRequest)(nil),     // 13: logcluster.v1.DeleteExchangeRequest
+	(*DeleteExchangeResponse)(nil),    // 14: logcluster.v1.DeleteExchangeResponse
+	(*DeclareNamedQueueRequest)(nil),  // 15: logcluster.v1.DeclareNamedQueueRequest
+	(*DeclareNamedQueueResponse)(nil), // 16: logcluster.v1.DeclareNamedQueueResponse
+	(*DeleteNamedQueueRequest)(nil),   // 17: logcluster.v1.DeleteNamedQueueRequest
+	(*DeleteNamedQueueResponse)(nil),  // 18: logcluster.v1.DeleteNamedQueueResponse
+	(*PurgeNamedQueueRequest)(nil),    // 19: logcluster.v1.PurgeNamedQueueRequest
+	(*PurgeNamedQueueResponse)(nil),   // 20: logcluster.v1.PurgeNamedQueueResponse
+	(*BindRequest)(nil),               // 21: logcluster.v1.BindRequest
+	(*BindResponse)(nil),              // 22: logcluster.v1.BindResponse
+	(*UnbindRequest)(nil),             // 23: logcluster.v1.UnbindRequest
+	(*UnbindResponse)(nil),            // 24: logcluster.v1.UnbindResponse
+	(*ChangePoliciesRequest)(nil),     // 25: logcluster.v1.ChangePoliciesRequest
+	(*ChangePoliciesResponse)(nil),    // 26: logcluster.v1.ChangePoliciesResponse
+	(*RoutedMessage)(nil),             // 27: logcluster.v1.RoutedMessage
+	(*PublishMessageRequest)(nil),     // 28: logcluster.v1.PublishMessageRequest
+	(*PublishMessageResponse)(nil),    // 29: logcluster.v1.PublishMessageResponse
+	(*GetMessagesRequest)(nil),        // 30: logcluster.v1.GetMessagesRequest
+	(*FetchedMessage)(nil),            // 31: logcluster.v1.FetchedMessage
+	(*GetMessagesResponse)(nil),       // 32: logcluster.v1.GetMessagesResponse
+	(*ListConnectionsRequest)(nil),    // 33: logcluster.v1.ListConnectionsRequest
+	(*ListenerConnection)(nil),        // 34: logcluster.v1.ListenerConnection
+	(*ListConnectionsResponse)(nil),   // 35: logcluster.v1.ListConnectionsResponse
+	(*CloseConnectionRequest)(nil),    // 36: logcluster.v1.CloseConnectionRequest
+	(*CloseConnectionResponse)(nil),   // 37: logcluster.v1.CloseConnectionResponse
+	(*RoutingDefinitions)(nil),        // 38: logcluster.v1.RoutingDefinitions
+	(*ErrorDetail)(nil),               // 39: logcluster.v1.ErrorDetail
+	(*ExchangeEntry)(nil),             // 40: logcluster.v1.ExchangeEntry
+	(*QueueEntry)(nil),                // 41: logcluster.v1.QueueEntry
+	(*BindingEntry)(nil),              // 42: logcluster.v1.BindingEntry
+	(*PolicyEntry)(nil),               // 43: logcluster.v1.PolicyEntry
 }
 var file_logcluster_v1_routing_proto_depIdxs = []int32{
-	31, // 0: logcluster.v1.ListDefinitionsResponse.definitions:type_name -> logcluster.v1.RoutingDefinitions
+	38, // 0: logcluster.v1.ListDefinitionsResponse.definitions:type_name -> logcluster.v1.RoutingDefinitions
 	2,  // 1: logcluster.v1.CountQueuesRequest.queues:type_name -> logcluster.v1.QueueName
-	32, // 2: logcluster.v1.QueueCount.error:type_name -> logcluster.v1.ErrorDetail
-	4,  // 3: logcluster.v1.CountQueuesResponse.counts:type_name -> logcluster.v1.QueueCount
-	33, // 4: logcluster.v1.DeclareExchangeRequest.exchange:type_name -> logcluster.v1.ExchangeEntry
-	34, // 5: logcluster.v1.DeclareNamedQueueRequest.queue:type_name -> logcluster.v1.QueueEntry
-	34, // 6: logcluster.v1.DeclareNamedQueueResponse.queue:type_name -> logcluster.v1.QueueEntry
-	2,  // 7: logcluster.v1.DeleteNamedQueueRequest.queue:type_name -> logcluster.v1.QueueName
-	2,  // 8: logcluster.v1.PurgeNamedQueueRequest.queue:type_name -> logcluster.v1.QueueName
-	35, // 9: logcluster.v1.BindRequest.binding:type_name -> logcluster.v1.BindingEntry
-	35, // 10: logcluster.v1.UnbindRequest.binding:type_name -> logcluster.v1.BindingEntry
-	36, // 11: logcluster.v1.ChangePoliciesRequest.stored:type_name -> logcluster.v1.PolicyEntry
-	36, // 12: logcluster.v1.ChangePoliciesRequest.deleted:type_name -> logcluster.v1.PolicyEntry
-	27, // 13: logcluster.v1.ListConnectionsResponse.connections:type_name -> logcluster.v1.ListenerConnection
-	0,  // 14: logcluster.v1.RoutingService.ListDefinitions:input_type -> logcluster.v1.ListDefinitionsRequest
-	3,  // 15: logcluster.v1.RoutingService.CountQueues:input_type -> logcluster.v1.CountQueuesRequest
-	6,  // 16: logcluster.v1.RoutingService.CreateVirtualHost:input_type -> logcluster.v1.CreateVirtualHostRequest
-	8,  // 17: logcluster.v1.RoutingService.DeleteVirtualHost:input_type -> logcluster.v1.DeleteVirtualHostRequest
-	10, // 18: logcluster.v1.RoutingService.DeclareExchange:input_type -> logcluster.v1.DeclareExchangeRequest
-	12, // 19: logcluster.v1.RoutingService.DeleteExchange:input_type -> logcluster.v1.DeleteExchangeRequest
-	14, // 20: logcluster.v1.RoutingService.DeclareNamedQueue:input_type -> logcluster.v1.DeclareNamedQueueRequest
-	16, // 21: logcluster.v1.RoutingService.DeleteNamedQueue:input_type -> logcluster.v1.DeleteNamedQueueRequest
-	18, // 22: logcluster.v1.RoutingService.PurgeNamedQueue:input_type -> logcluster.v1.PurgeNamedQueueRequest
-	20, // 23: logcluster.v1.RoutingService.Bind:input_type -> logcluster.v1.BindRequest
-	22, // 24: logcluster.v1.RoutingService.Unbind:input_type -> logcluster.v1.UnbindRequest
-	24, // 25: logcluster.v1.RoutingService.ChangePolicies:input_type -> logcluster.v1.ChangePoliciesRequest
-	26, // 26: logcluster.v1.RoutingService.ListConnections:input_type -> logcluster.v1.ListConnectionsRequest
-	29, // 27: logcluster.v1.RoutingService.CloseConnection:input_type -> logcluster.v1.CloseConnectionRequest
-	1,  // 28: logcluster.v1.RoutingService.ListDefinitions:output_type -> logcluster.v1.ListDefinitionsResponse
-	5,  // 29: logcluster.v1.RoutingService.CountQueues:output_type -> logcluster.v1.CountQueuesResponse
-	7,  // 30: logcluster.v1.RoutingService.CreateVirtualHost:output_type -> logcluster.v1.CreateVirtualHostResponse
-	9,  // 31: logcluster.v1.RoutingService.DeleteVirtualHost:output_type -> logcluster.v1.DeleteVirtualHostResponse
-	11, // 32: logcluster.v1.RoutingService.DeclareExchange:output_type -> logcluster.v1.DeclareExchangeResponse
-	13, // 33: logcluster.v1.RoutingService.DeleteExchange:output_type -> logcluster.v1.DeleteExchangeResponse
-	15, // 34: logcluster.v1.RoutingService.DeclareNamedQueue:output_type -> logcluster.v1.DeclareNamedQueueResponse
-	17, // 35: logcluster.v1.RoutingService.DeleteNamedQueue:output_type -> logcluster.v1.DeleteNamedQueueResponse
-	19, // 36: logcluster.v1.RoutingService.PurgeNamedQueue:output_type -> logcluster.v1.PurgeNamedQueueResponse
-	21, // 37: logcluster.v1.RoutingService.Bind:output_type -> logcluster.v1.BindResponse
-	23, // 38: logcluster.v1.RoutingService.Unbind:output_type -> logcluster.v1.UnbindResponse
-	25, // 39: logcluster.v1.RoutingService.ChangePolicies:output_type -> logcluster.v1.ChangePoliciesResponse
-	28, // 40: logcluster.v1.RoutingService.ListConnections:output_type -> logcluster.v1.ListConnectionsResponse
-	30, // 41: logcluster.v1.RoutingService.CloseConnection:output_type -> logcluster.v1.CloseConnectionResponse
-	28, // [28:42] is the sub-list for method output_type
-	14, // [14:28] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	39, // 2: logcluster.v1.QueueCount.error:type_name -> logcluster.v1.ErrorDetail
+	5,  // 3: logcluster.v1.QueueCount.totals:type_name -> logcluster.v1.QueueTotals
+	4,  // 4: logcluster.v1.CountQueuesResponse.counts:type_name -> logcluster.v1.QueueCount
+	40, // 5: logcluster.v1.DeclareExchangeRequest.exchange:type_name -> logcluster.v1.ExchangeEntry
+	41, // 6: logcluster.v1.DeclareNamedQueueRequest.queue:type_name -> logcluster.v1.QueueEntry
+	41, // 7: logcluster.v1.DeclareNamedQueueResponse.queue:type_name -> logcluster.v1.QueueEntry
+	2,  // 8: logcluster.v1.DeleteNamedQueueRequest.queue:type_name -> logcluster.v1.QueueName
+	2,  // 9: logcluster.v1.PurgeNamedQueueRequest.queue:type_name -> logcluster.v1.QueueName
+	42, // 10: logcluster.v1.BindRequest.binding:type_name -> logcluster.v1.BindingEntry
+	42, // 11: logcluster.v1.UnbindRequest.binding:type_name -> logcluster.v1.BindingEntry
+	43, // 12: logcluster.v1.ChangePoliciesRequest.stored:type_name -> logcluster.v1.PolicyEntry
+	43, // 13: logcluster.v1.ChangePoliciesRequest.deleted:type_name -> logcluster.v1.PolicyEntry
+	27, // 14: logcluster.v1.PublishMessageRequest.message:type_name -> logcluster.v1.RoutedMessage
+	39, // 15: logcluster.v1.PublishMessageResponse.error:type_name -> logcluster.v1.ErrorDetail
+	2,  // 16: logcluster.v1.GetMessagesRequest.queue:type_name -> logcluster.v1.QueueName
+	27, // 17: logcluster.v1.FetchedMessage.message:type_name -> logcluster.v1.RoutedMessage
+	31, // 18: logcluster.v1.GetMessagesResponse.messages:type_name -> logcluster.v1.FetchedMessage
+	34, // 19: logcluster.v1.ListConnectionsResponse.connections:type_name -> logcluster.v1.ListenerConnection
+	0,  // 20: logcluster.v1.RoutingService.ListDefinitions:input_type -> logcluster.v1.ListDefinitionsRequest
+	3,  // 21: logcluster.v1.RoutingService.CountQueues:input_type -> logcluster.v1.CountQueuesRequest
+	7,  // 22: logcluster.v1.RoutingService.CreateVirtualHost:input_type -> logcluster.v1.CreateVirtualHostRequest
+	9,  // 23: logcluster.v1.RoutingService.DeleteVirtualHost:input_type -> logcluster.v1.DeleteVirtualHostRequest
+	11, // 24: logcluster.v1.RoutingService.DeclareExchange:input_type -> logcluster.v1.DeclareExchangeRequest
+	13, // 25: logcluster.v1.RoutingService.DeleteExchange:input_type -> logcluster.v1.DeleteExchangeRequest
+	15, // 26: logcluster.v1.RoutingService.DeclareNamedQueue:input_type -> logcluster.v1.DeclareNamedQueueRequest
+	17, // 27: logcluster.v1.RoutingService.DeleteNamedQueue:input_type -> logcluster.v1.DeleteNamedQueueRequest
+	19, // 28: logcluster.v1.RoutingService.PurgeNamedQueue:input_type -> logcluster.v1.PurgeNamedQueueRequest
+	21, // 29: logcluster.v1.RoutingService.Bind:input_type -> logcluster.v1.BindRequest
+	23, // 30: logcluster.v1.RoutingService.Unbind:input_type -> logcluster.v1.UnbindRequest
+	25, // 31: logcluster.v1.RoutingService.ChangePolicies:input_type -> logcluster.v1.ChangePoliciesRequest
+	28, // 32: logcluster.v1.RoutingService.PublishMessage:input_type -> logcluster.v1.PublishMessageRequest
+	30, // 33: logcluster.v1.RoutingService.GetMessages:input_type -> logcluster.v1.GetMessagesRequest
+	33, // 34: logcluster.v1.RoutingService.ListConnections:input_type -> logcluster.v1.ListConnectionsRequest
+	36, // 35: logcluster.v1.RoutingService.CloseConnection:input_type -> logcluster.v1.CloseConnectionRequest
+	1,  // 36: logcluster.v1.RoutingService.ListDefinitions:output_type -> logcluster.v1.ListDefinitionsResponse
+	6,  // 37: logcluster.v1.RoutingService.CountQueues:output_type -> logcluster.v1.CountQueuesResponse
+	8,  // 38: logcluster.v1.RoutingService.CreateVirtualHost:output_type -> logcluster.v1.CreateVirtualHostResponse
+	10, // 39: logcluster.v1.RoutingService.DeleteVirtualHost:output_type -> logcluster.v1.DeleteVirtualHostResponse
+	12, // 40: logcluster.v1.RoutingService.DeclareExchange:output_type -> logcluster.v1.DeclareExchangeResponse
+	14, // 41: logcluster.v1.RoutingService.DeleteExchange:output_type -> logcluster.v1.DeleteExchangeResponse
+	16, // 42: logcluster.v1.RoutingService.DeclareNamedQueue:output_type -> logcluster.v1.DeclareNamedQueueResponse
+	18, // 43: logcluster.v1.RoutingService.DeleteNamedQueue:output_type -> logcluster.v1.DeleteNamedQueueResponse
+	20, // 44: logcluster.v1.RoutingService.PurgeNamedQueue:output_type -> logcluster.v1.PurgeNamedQueueResponse
+	22, // 45: logcluster.v1.RoutingService.Bind:output_type -> logcluster.v1.BindResponse
+	24, // 46: logcluster.v1.RoutingService.Unbind:output_type -> logcluster.v1.UnbindResponse
+	26, // 47: logcluster.v1.RoutingService.ChangePolicies:output_type -> logcluster.v1.ChangePoliciesResponse
+	29, // 48: logcluster.v1.RoutingService.PublishMessage:output_type -> logcluster.v1.PublishMessageResponse
+	32, // 49: logcluster.v1.RoutingService.GetMessages:output_type -> logcluster.v1.GetMessagesResponse
+	35, // 50: logcluster.v1.RoutingService.ListConnections:output_type -> logcluster.v1.ListConnectionsResponse
+	37, // 51: logcluster.v1.RoutingService.CloseConnection:output_type -> logcluster.v1.CloseConnectionResponse
+	36, // [36:52] is the sub-list for method output_type
+	20, // [20:36] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_routing_proto_init() }
@@ -1761,7 +2251,7 @@ func file_logcluster_v1_routing_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_routing_proto_rawDesc), len(file_logcluster_v1_routing_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

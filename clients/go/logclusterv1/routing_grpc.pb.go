@@ -31,6 +31,8 @@ const (
 	RoutingService_Bind_FullMethodName              = "/logcluster.v1.RoutingService/Bind"
 	RoutingService_Unbind_FullMethodName            = "/logcluster.v1.RoutingService/Unbind"
 	RoutingService_ChangePolicies_FullMethodName    = "/logcluster.v1.RoutingService/ChangePolicies"
+	RoutingService_PublishMessage_FullMethodName    = "/logcluster.v1.RoutingService/PublishMessage"
+	RoutingService_GetMessages_FullMethodName       = "/logcluster.v1.RoutingService/GetMessages"
 	RoutingService_ListConnections_FullMethodName   = "/logcluster.v1.RoutingService/ListConnections"
 	RoutingService_CloseConnection_FullMethodName   = "/logcluster.v1.RoutingService/CloseConnection"
 )
@@ -40,8 +42,9 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-// handle every call, except the two for connections. All calls are safe to retry: declaring an
-// equivalent entry, and deleting one that does not exist, succeed and change nothing.
+// handle every call, except the two for connections. Except for the two for messages, all
+// are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+// and change nothing.
 type RoutingServiceClient interface {
 	// Streams one snapshot of the entries that the caller may describe. It does not create the catalog.
 	ListDefinitions(ctx context.Context, in *ListDefinitionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDefinitionsResponse], error)
@@ -63,6 +66,10 @@ type RoutingServiceClient interface {
 	Unbind(ctx context.Context, in *UnbindRequest, opts ...grpc.CallOption) (*UnbindResponse, error)
 	// Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
 	ChangePolicies(ctx context.Context, in *ChangePoliciesRequest, opts ...grpc.CallOption) (*ChangePoliciesResponse, error)
+	// Publishes one message, and waits until its queues have stored it.
+	PublishMessage(ctx context.Context, in *PublishMessageRequest, opts ...grpc.CallOption) (*PublishMessageResponse, error)
+	// Takes up to 1,000 ready messages, or about 4 MiB, and settles them before it responds.
+	GetMessages(ctx context.Context, in *GetMessagesRequest, opts ...grpc.CallOption) (*GetMessagesResponse, error)
 	// Streams the connections of the broker that is asked.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListConnectionsResponse], error)
 	// Closes a connection of the broker that is asked. Fails with NotFound if there is none.
@@ -206,6 +213,26 @@ func (c *routingServiceClient) ChangePolicies(ctx context.Context, in *ChangePol
 	return out, nil
 }
 
+func (c *routingServiceClient) PublishMessage(ctx context.Context, in *PublishMessageRequest, opts ...grpc.CallOption) (*PublishMessageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PublishMessageResponse)
+	err := c.cc.Invoke(ctx, RoutingService_PublishMessage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *routingServiceClient) GetMessages(ctx context.Context, in *GetMessagesRequest, opts ...grpc.CallOption) (*GetMessagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetMessagesResponse)
+	err := c.cc.Invoke(ctx, RoutingService_GetMessages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *routingServiceClient) ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListConnectionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &RoutingService_ServiceDesc.Streams[1], RoutingService_ListConnections_FullMethodName, cOpts...)
@@ -240,8 +267,9 @@ func (c *routingServiceClient) CloseConnection(ctx context.Context, in *CloseCon
 // for forward compatibility.
 //
 // Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-// handle every call, except the two for connections. All calls are safe to retry: declaring an
-// equivalent entry, and deleting one that does not exist, succeed and change nothing.
+// handle every call, except the two for connections. Except for the two for messages, all
+// are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+// and change nothing.
 type RoutingServiceServer interface {
 	// Streams one snapshot of the entries that the caller may describe. It does not create the catalog.
 	ListDefinitions(*ListDefinitionsRequest, grpc.ServerStreamingServer[ListDefinitionsResponse]) error
@@ -263,6 +291,10 @@ type RoutingServiceServer interface {
 	Unbind(context.Context, *UnbindRequest) (*UnbindResponse, error)
 	// Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
 	ChangePolicies(context.Context, *ChangePoliciesRequest) (*ChangePoliciesResponse, error)
+	// Publishes one message, and waits until its queues have stored it.
+	PublishMessage(context.Context, *PublishMessageRequest) (*PublishMessageResponse, error)
+	// Takes up to 1,000 ready messages, or about 4 MiB, and settles them before it responds.
+	GetMessages(context.Context, *GetMessagesRequest) (*GetMessagesResponse, error)
 	// Streams the connections of the broker that is asked.
 	ListConnections(*ListConnectionsRequest, grpc.ServerStreamingServer[ListConnectionsResponse]) error
 	// Closes a connection of the broker that is asked. Fails with NotFound if there is none.
@@ -312,6 +344,12 @@ func (UnimplementedRoutingServiceServer) Unbind(context.Context, *UnbindRequest)
 }
 func (UnimplementedRoutingServiceServer) ChangePolicies(context.Context, *ChangePoliciesRequest) (*ChangePoliciesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangePolicies not implemented")
+}
+func (UnimplementedRoutingServiceServer) PublishMessage(context.Context, *PublishMessageRequest) (*PublishMessageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PublishMessage not implemented")
+}
+func (UnimplementedRoutingServiceServer) GetMessages(context.Context, *GetMessagesRequest) (*GetMessagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetMessages not implemented")
 }
 func (UnimplementedRoutingServiceServer) ListConnections(*ListConnectionsRequest, grpc.ServerStreamingServer[ListConnectionsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListConnections not implemented")
@@ -549,6 +587,42 @@ func _RoutingService_ChangePolicies_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RoutingService_PublishMessage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PublishMessageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RoutingServiceServer).PublishMessage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RoutingService_PublishMessage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RoutingServiceServer).PublishMessage(ctx, req.(*PublishMessageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RoutingService_GetMessages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetMessagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RoutingServiceServer).GetMessages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RoutingService_GetMessages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RoutingServiceServer).GetMessages(ctx, req.(*GetMessagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _RoutingService_ListConnections_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ListConnectionsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -628,6 +702,14 @@ var RoutingService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ChangePolicies",
 			Handler:    _RoutingService_ChangePolicies_Handler,
+		},
+		{
+			MethodName: "PublishMessage",
+			Handler:    _RoutingService_PublishMessage_Handler,
+		},
+		{
+			MethodName: "GetMessages",
+			Handler:    _RoutingService_GetMessages_Handler,
 		},
 		{
 			MethodName: "CloseConnection",

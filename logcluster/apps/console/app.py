@@ -24,6 +24,7 @@ from logcluster.apps.console.addresses import segment_text
 from logcluster.apps.console.context import Context
 from logcluster.apps.console.failures import Failure, heading_of, status_of, timed_out
 from logcluster.apps.console.fields import INTEGER_MAX, Fields, InvalidInput
+from logcluster.apps.console.management import server as management
 from logcluster.apps.console.pages import ROUTES
 from logcluster.apps.console.templating import PACKAGE, Templates
 from logcluster.apps.console.visit import FORM_BYTES_MAX, Visit
@@ -67,6 +68,10 @@ def create_app(
     ]
     routes: list[BaseRoute] = [Mount("/static", _RevalidatedFiles(packages=[(PACKAGE, "static")]))]
     routes += [Route(path, partial(console.serve, step), methods=[method]) for method, path, step in steps]
+    routes += [
+        Route(management.PREFIX + path, partial(console.api.serve, handler), methods=[method])
+        for method, path, handler in management.ROUTES
+    ]
     app = Starlette(routes=routes, lifespan=console.lifespan, exception_handlers={HTTPException: console.no_route})
     app.router.redirect_slashes = False
     return Guard(app, options)
@@ -86,6 +91,7 @@ class _Console:
         self._options = options
         self._clock = clock
         self._logins = Logins(connect, options, clock, SystemEntropy(), recorder)
+        self.api = management.ManagementApi(options, self._logins, clock)
         self._templates = Templates()
         self._is_visited = False
         self._scope = TaskScope("console")
@@ -161,6 +167,8 @@ class _Console:
 
     async def no_route(self, request: Request, error: Exception) -> Response:
         status = error.status_code if isinstance(error, HTTPException) else HTTPStatus.NOT_FOUND
+        if f"{request.scope['path']}/".startswith(f"{management.PREFIX}/"):
+            return await self.api.no_route(request, status)
 
         async def refuse(visit: Visit, logins: Logins) -> Response:
             visit.caller = (await logins.viewer_of(visit.session_id)).caller

@@ -27,8 +27,16 @@ class Routes(list[PageRoute]):
         return self._declare("GET", path)
 
     def post(self, path: str) -> Callable[[SomeHandler], SomeHandler]:
-        """Declare an action. It runs only with a valid CSRF token, and never in read-only mode."""
+        """Declare an action. It never runs in read-only mode, and that of a page needs a valid CSRF token."""
         return self._declare("POST", path)
+
+    def put(self, path: str) -> Callable[[SomeHandler], SomeHandler]:
+        """Declare an action of the management API."""
+        return self._declare("PUT", path)
+
+    def delete(self, path: str) -> Callable[[SomeHandler], SomeHandler]:
+        """Declare an action of the management API."""
+        return self._declare("DELETE", path)
 
     def _declare(self, method: str, path: str) -> Callable[[SomeHandler], SomeHandler]:
         def add(handler: SomeHandler) -> SomeHandler:

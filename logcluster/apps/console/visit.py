@@ -27,6 +27,22 @@ REFRESH_HEADER: Final = "x-console-refresh"
 """Marks the requests with which an open page updates itself."""
 
 
+def cookie_name(request: Request, purpose: str) -> str:
+    """Browsers share cookies between ports, so the name has the port: consoles on one host must not collide."""
+    _, _, port = request.headers.get("host", "").rpartition("]")[2].partition(":")
+    return f"logcluster-{purpose}-{port}".rstrip("-")
+
+
+async def read_body(request: Request, bytes_max: int, noun: str) -> bytes:
+    """Read a request's body. Raises `InvalidInput` if it is too large."""
+    body = bytearray()
+    async for chunk in request.stream():
+        body += chunk
+        if len(body) > bytes_max:
+            raise InvalidInput(f"the {noun} is larger than {bytes_max // 1024:,} KiB", status=413)
+    return bytes(body)
+
+
 class Visit:
     """A request and its response. Templates see it as `visit`."""
 
@@ -39,14 +55,9 @@ class Visit:
         self.decodings = Decodings()
         self._signer = logins.signer
         self._templates = templates
-        self._sent_id = request.cookies.get(self._cookie("session"), "")
+        self._sent_id = request.cookies.get(cookie_name(request, "session"), "")
         self.session_id = self._sent_id or logins.new_session_id()
         """Identifies the browser. Before a login, it serves only to bind the CSRF token."""
-
-    def _cookie(self, purpose: str) -> str:
-        """Browsers share cookies between ports, so the name has the port: consoles on one host must not collide."""
-        _, _, port = self.request.headers.get("host", "").rpartition("]")[2].partition(":")
-        return f"logcluster-{purpose}-{port}".rstrip("-")
 
     @property
     def csrf_token(self) -> str:
@@ -69,12 +80,7 @@ class Visit:
         Raises:
             InvalidInput: It is too large or malformed, or does not have this browser's CSRF token.
         """
-        body = bytearray()
-        async for chunk in self.request.stream():
-            body += chunk
-            if len(body) > bytes_max:
-                raise InvalidInput(f"the form is larger than {bytes_max // 1024:,} KiB", status=413)
-        form = Fields.parse(bytes(body))
+        form = Fields.parse(await read_body(self.request, bytes_max, "form"))
         if not self._signer.is_valid("csrf", self.session_id, form.raw("csrf")):
             raise InvalidInput(
                 "the form has expired, so nothing was changed",
@@ -97,7 +103,8 @@ class Visit:
 
     def render(self, template: str, /, *, status: int = HTTPStatus.OK, **values: object) -> Response:
         """Render a page, with the notice that the preceding action has left."""
-        sealed = "" if REFRESH_HEADER in self.request.headers else self.request.cookies.get(self._cookie("notice"), "")
+        request = self.request
+        sealed = "" if REFRESH_HEADER in request.headers else request.cookies.get(cookie_name(request, "notice"), "")
         page = self.fragment(template, **{"notice": self._signer.unseal("notice", sealed), **values})
         response = HTMLResponse(page.encode(errors="backslashreplace"), status_code=status)
         if sealed:
@@ -121,7 +128,7 @@ class Visit:
     def _set_cookie(self, response: Response, purpose: str, value: str, *, max_age_s: int | None = None) -> None:
         is_public = self.options.is_public_https(self.request.headers.get("host", ""))
         response.set_cookie(
-            self._cookie(purpose),
+            cookie_name(self.request, purpose),
             value,
             max_age=max_age_s,
             path=self.options.base_path or "/",

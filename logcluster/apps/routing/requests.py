@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import groupby
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
-from logcluster.apps.routing.entries import CatalogEntry
+from logcluster.apps.routing.comparison import compare
+from logcluster.apps.routing.entries import CatalogEntry, EntryKey, key_of
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.policies import POLICY_CHANGES_MAX, precedence_of
+from logcluster.model.denials import denial
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, Policy, resource_name
 from logcluster.runtime.window import for_each
+
+if TYPE_CHECKING:
+    from logcluster.apps.routing.rabbitmq_file import DefinitionsFile
 
 Need = tuple[AclOperation, ResourceType, str]
 REQUESTS_MAX: Final = 32
@@ -99,3 +104,15 @@ async def lacking(admin: Admin, needs: Iterable[Need]) -> list[Need]:
 
     await for_each(dict.fromkeys(needs), check, count_max=REQUESTS_MAX)
     return sorted(denied)
+
+
+async def plan_import(admin: Admin, file: DefinitionsFile) -> tuple[list[CatalogEntry], set[EntryKey]]:
+    """Return the entries to store and the policies that they replace. Add refusals to the file's problems."""
+    listing = await admin.routing.definitions()
+    missing, conflicts = compare(file.entries, listing, is_partial=listing.is_partial)
+    file.problems += conflicts.values()
+    caller = await admin.who_am_i()
+    if caller.rights_apply and not caller.is_super:
+        denied = await lacking(admin, (need for entry in missing for need in needs_of(entry)))
+        file.problems += [denial(caller.principal, *need).message for need in denied]
+    return missing, set(map(key_of, listing.policies)) & set(map(key_of, missing))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import hmac
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from logcluster.apps.schema_registry.account import REJECTIONS, option_name
 from logcluster.apps.schema_registry.errors import Code, RegistryError
+from logcluster.apps.web.authorization import parse_authorization, throttled_name
 from logcluster.apps.web.throttle import LoginThrottle
 from logcluster.model.errors import AuthenticationFailed, InconsistentClusterId, LogClusterError, NotReady, RequestError
 from logcluster.model.printable import printable
@@ -35,7 +35,6 @@ UNUSED_MS_MAX: Final = 600_000
 LOGINS_MAX: Final = 200
 PENDING_LOGINS_MAX: Final = 50
 DECISIONS_MAX: Final = 5_000
-AUTHORIZATION_LENGTH_MAX: Final = 16_384
 CHECKS_AT_A_TIME: Final = 32
 
 Value = TypeVar("Value")
@@ -51,23 +50,11 @@ def topic_of(subject: str) -> str:
 
 def credentials_in(header: str) -> dict[str, str]:
     """The arguments for `connect` in an Authorization header."""
-    scheme, _, text = header.strip().partition(" ")
-    text = text.strip()
-    if text and len(text) <= AUTHORIZATION_LENGTH_MAX:
-        if scheme.lower() == "bearer":
-            return {"token": text}
-        with suppress(ValueError):
-            user, _, password = base64.b64decode(text, validate=True).decode().partition(":")
-            if scheme.lower() == "basic" and user and password:
-                return {"user": user, "password": password}
+    if credentials := parse_authorization(header):
+        return credentials
     raise RegistryError(
         Code.UNAUTHORIZED, "Log in as a user of the cluster, with HTTP Basic authentication or a bearer token."
     )
-
-
-def _throttled_name(credentials: Mapping[str, str]) -> str:
-    """Each token counts for itself, or an expired one would lock out all others that come through the same proxy."""
-    return credentials.get("user") or credentials["token"]
 
 
 def _unreachable() -> RegistryError:
@@ -240,7 +227,7 @@ class Access:
         if key not in self._pending:
             if len(self._pending) >= PENDING_LOGINS_MAX:
                 raise RegistryError(Code.TOO_MANY_REQUESTS, "Too many logins are in progress. Try again.")
-            if wait_s := self._throttle.admit(address, _throttled_name(credentials), self._clock.monotonic_ms()):
+            if wait_s := self._throttle.admit(address, throttled_name(credentials), self._clock.monotonic_ms()):
                 raise RegistryError(Code.TOO_MANY_REQUESTS, f"Too many failed logins. Try again in {wait_s} s.")
             self._pending[key] = self._scope.spawn(self._open(key, credentials, address), name="login")
         result = await asyncio.shield(self._pending[key])
@@ -256,11 +243,11 @@ class Access:
             reason = "The token was not accepted." if "token" in credentials else "The user name or password is wrong."
             return RegistryError(Code.UNAUTHORIZED, reason)
         except LogClusterError:
-            self._throttle.refund(address, _throttled_name(credentials))
+            self._throttle.refund(address, throttled_name(credentials))
             return _unreachable()
         finally:
             del self._pending[key]
-        self._throttle.refund(address, _throttled_name(credentials))
+        self._throttle.refund(address, throttled_name(credentials))
         if len(self._logins) > LOGINS_MAX:
             await self._logins.pop(next(iter(self._logins))).close()
         return login

@@ -164,10 +164,17 @@ class RoutingRequests:
         """Count a queue in this broker's view for an operator. Cancellation: atomic."""
         return await RoutingSession(self._environment, caller, virtual_host, None).count_queue(name)
 
-    def definitions(self, caller: Caller, virtual_host: str | None = None) -> VisibleDefinitions:
+    def definitions(
+        self, caller: Caller, virtual_host: str | None = None, name: str | None = None
+    ) -> VisibleDefinitions:
         """Return the entries in this broker's view that the caller may describe. A binding needs both its ends."""
         self._access.check(caller, Operation.CONNECT)
-        found = self._catalog.view.definitions(virtual_host)
+        if name is None:
+            found = self._catalog.view.definitions(virtual_host)
+        else:
+            virtual_host = DEFAULT_VIRTUAL_HOST if virtual_host is None else virtual_host
+            self._access.check(caller, Operation.DESCRIBE_TOPIC, resource_name(virtual_host, name))
+            found = _named(self._catalog.view.definitions(virtual_host), name)
         if self._access.sees_all(caller):
             return VisibleDefinitions(found, 0)
 
@@ -184,7 +191,7 @@ class RoutingRequests:
         )
         hosts, policies = found.virtual_hosts, found.policies
         if not self._access.may(caller, Operation.DESCRIBE_CLUSTER):
-            policies = policies_in_effect(policies, (*exchanges, *queues))
+            policies = policies_in_effect(policies, (*exchanges, *queues)) if name is None else policies
             used = {one.virtual_host for one in exchanges} | {one.virtual_host for one in queues}
             hosts = tuple(host for host in hosts if host == DEFAULT_VIRTUAL_HOST or host in used or sees(host, ""))
         shown = Definitions(
@@ -208,6 +215,17 @@ class RoutingRequests:
             raise NotFound(f"broker {self._broker_id} has no connection {connection_id}", hint="it may have closed")
         with audited(caller, "close_connection", f"{self._broker_id}-{connection_id}", reason=reason):
             connection.force_close(reason)
+
+
+def _named(found: Definitions, name: str) -> Definitions:
+    """Select what concerns one name. That includes the default queue type, which a declaration would reveal too."""
+    return Definitions(
+        virtual_hosts=found.virtual_hosts,
+        exchanges=tuple(one for one in found.exchanges if one.name == name),
+        queues=tuple(one for one in found.queues if one.name == name),
+        bindings=tuple(one for one in found.bindings if name in (one.source, one.destination)),
+        policies=tuple(one for one in found.policies if one.apply_to == "virtual_host"),
+    )
 
 
 def _size(found: Definitions) -> int:

@@ -83,6 +83,7 @@ async def import_file(
     the same name. Nothing is deleted, and a second run changes nothing. --timeout applies to each request.
     """
     from logcluster.apps.routing.rabbitmq_file import read_definitions
+    from logcluster.apps.routing.requests import plan_import
 
     try:
         mode = cast("PolicyMode | None", policies and policies.value)
@@ -93,28 +94,12 @@ async def import_file(
     replaced: set[EntryKey] = set()
     if not file.problems:
         async with open_client(settings) as client:
-            missing, replaced = await _plan(client, file)
+            missing, replaced = await plan_import(client.admin, file)
             if missing and not (file.problems or dry_run):
                 await _create(client, missing)
     _report(settings, path, file, [] if file.problems else missing, replaced=replaced, dry_run=dry_run)
     if file.problems:
         raise CommandFailed(f"{path} has {count_text(len(file.problems), 'problem')}; nothing was changed")
-
-
-async def _plan(client: Client, file: DefinitionsFile) -> tuple[list[CatalogEntry], set[EntryKey]]:
-    """Return the entries to store and the policies that they replace. Add refusals to the file's problems."""
-    from logcluster.apps.routing.comparison import compare
-    from logcluster.apps.routing.requests import lacking, needs_of
-    from logcluster.model.denials import denial
-
-    listing = await client.admin.routing.definitions()
-    missing, conflicts = compare(file.entries, listing, is_partial=listing.is_partial)
-    file.problems += conflicts.values()
-    caller = await client.admin.who_am_i()
-    if caller.rights_apply and not caller.is_super:
-        denied = await lacking(client.admin, (need for entry in missing for need in needs_of(entry)))
-        file.problems += [denial(caller.principal, *need).message for need in denied]
-    return missing, set(map(key_of, listing.policies)) & set(map(key_of, missing))
 
 
 async def _create(client: Client, entries: list[CatalogEntry]) -> None:

@@ -72,6 +72,23 @@ class AdminCalls:
                 raise AfterUnknownOutcome(error) from error
             raise
 
+    async def ask_once(self, method: Callable[[Stubs], Callable[..., Any]], request: object) -> Any:
+        """Send a request that must not be repeated. Only a broker that has certainly not applied it is skipped."""
+
+        def stop_in_doubt(error: LogClusterError) -> None:
+            if not error.definite:
+                raise error
+
+        timeout_ms = self.context.options.request_timeout_ms
+        return await self.context.connections.ask_any(
+            method,
+            request,
+            timeout_ms=timeout_ms,
+            attempt_ms=timeout_ms,
+            on_failure=stop_in_doubt,
+            is_worth_it=lambda _: False,
+        )
+
     async def retry(
         self,
         attempt: Callable[[int], Any],

@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
 from logcluster.client.connections import Stubs, call
 from logcluster.client.context import Context
 from logcluster.client.metadata import answer_from_wire
+from logcluster.core.amqp.named_properties import decode_properties, encode_properties
 from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotFound, UnsupportedVersion
 from logcluster.model.routing.entries import (
@@ -19,9 +20,11 @@ from logcluster.model.routing.entries import (
     ConnectionDescription,
     Definitions,
     Exchange,
+    FetchedMessage,
     NamedQueue,
     Policy,
     QueueCounts,
+    Table,
 )
 from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2, routing_pb2 as pb
@@ -33,7 +36,7 @@ from logcluster.wire.routing_entries import (
     queue_from_proto,
     queue_to_proto,
 )
-from logcluster.wire.routing_messages import connection_from_proto, joined
+from logcluster.wire.routing_messages import connection_from_proto, counts_from_proto, joined
 from logcluster.wire.status import error_from_detail
 
 _QUEUES_PER_REQUEST: Final = 100
@@ -72,7 +75,9 @@ class RoutingAdmin:
         self._context = context
         self._calls = AdminCalls(context)
 
-    async def definitions(self, virtual_host: str | None = None, *, with_bindings: bool = True) -> DefinitionListing:
+    async def definitions(
+        self, virtual_host: str | None = None, *, with_bindings: bool = True, name: str | None = None
+    ) -> DefinitionListing:
         """Return the entries that the caller may describe, including exclusive queues, at one instant.
 
         The predeclared exchanges are not listed.
@@ -80,13 +85,15 @@ class RoutingAdmin:
         Args:
             virtual_host: Only the entries of this virtual host. By default, those of all.
             with_bindings: Whether to list the bindings, of which there can be many.
+            name: Only the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`. The
+                caller must be allowed to describe it. Brokers older than version 0.14 ignore this argument.
         """
 
         def read(page: pb.ListDefinitionsResponse) -> tuple[Definitions, bool]:
             return definitions_from_proto(page.definitions), page.is_partial
 
         with _explaining():
-            request = pb.ListDefinitionsRequest(virtual_host=virtual_host, omits_bindings=not with_bindings)
+            request = pb.ListDefinitionsRequest(virtual_host=virtual_host, omits_bindings=not with_bindings, name=name)
             pages = await self._calls.ask(
                 lambda stubs: partial(_read_all, stubs.routing.ListDefinitions, read), request
             )
@@ -262,6 +269,69 @@ class RoutingAdmin:
             )
             await self._ask("ChangePolicies", request)
 
+    async def publish(
+        self, exchange: str, routing_key: str, body: bytes, *, properties: Table | None = None, virtual_host: str = "/"
+    ) -> bool:
+        """Publish one message, wait until it is stored, and return whether it has reached a queue.
+
+        The call is not retried, and after an error some queues may have the message. It requires version 0.14.
+
+        Args:
+            exchange: The exchange, or an empty string for the default one.
+            routing_key: The routing key.
+            body: The body.
+            properties: AMQP's properties by name, such as `content_type` and `headers`.
+            virtual_host: The virtual host of the exchange.
+
+        Raises:
+            ExchangeNotFound: The exchange does not exist.
+            QueueFull: A length limit has refused the message.
+        """
+        with _explaining():
+            encoded = encode_properties(properties or {})
+            message = pb.RoutedMessage(exchange=exchange, routing_key=routing_key, properties=encoded, body=body)
+            request = pb.PublishMessageRequest(virtual_host=virtual_host, message=message)
+        response = await self._calls.ask_once(lambda stubs: stubs.routing.PublishMessage, request)
+        if response.HasField("error"):
+            raise error_from_detail(response.error)
+        return bool(response.is_routed)
+
+    async def get(
+        self,
+        name: str,
+        *,
+        count: int = 1,
+        outcome: Literal["requeue", "ack", "reject"] = "requeue",
+        virtual_host: str = "/",
+    ) -> list[FetchedMessage]:
+        """Return the next ready messages of a queue, for inspection. It requires version 0.14.
+
+        Args:
+            name: The queue.
+            count: The most messages to return. One call returns at most 1,000, or about 4 MiB.
+            outcome: What the broker does with them before it responds. With `ack` or `reject`, they have left the
+                queue even if the response is lost.
+            virtual_host: The virtual host of the queue.
+
+        Raises:
+            QueueNotFound: The queue does not exist.
+        """
+        with _explaining():
+            queue = pb.QueueName(virtual_host=virtual_host, name=name)
+            request = pb.GetMessagesRequest(queue=queue, count=min(count, 2**31 - 1), outcome=outcome)
+        response = await self._calls.ask_once(lambda stubs: stubs.routing.GetMessages, request)
+        return [
+            FetchedMessage(
+                exchange=one.message.exchange,
+                routing_key=one.message.routing_key,
+                properties=decode_properties(one.message.properties),
+                body=one.message.body,
+                is_redelivered=one.is_redelivered,
+                ready_count=one.ready_count,
+            )
+            for one in response.messages
+        ]
+
     async def connections(self) -> ConnectionListing:
         """Return the AMQP connections of all brokers. The result names each broker that did not respond."""
         broker_ids = await self._broker_ids()
@@ -345,8 +415,4 @@ def _explaining(who: str = "the cluster", feature: str = "AMQP") -> Iterator[Non
 def _counts(count: pb.QueueCount) -> QueueCounts | LogClusterError:
     if count.HasField("error"):
         return error_from_detail(count.error)
-    return QueueCounts(
-        ready_count=count.ready_count,
-        unacknowledged_count=count.unacknowledged_count,
-        consumer_count=count.consumer_count,
-    )
+    return counts_from_proto(count)

@@ -255,6 +255,22 @@ class Definitions:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class QueueTotals:
+    """Counters for the rates of a queue. Except for `published_count`, they cover only its leader's process."""
+
+    broker_id: int
+    """The leader."""
+    published_count: int
+    """The end offset of the queue's log."""
+    delivered_count: int
+    """The deliveries."""
+    redelivered_count: int
+    """The deliveries that were not a message's first."""
+    acknowledged_count: int
+    """The acknowledged messages."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class QueueCounts:
     """The messages and consumers of a queue."""
 
@@ -264,6 +280,26 @@ class QueueCounts:
     """The messages that consumers hold."""
     consumer_count: int = 0
     """The consumers."""
+    totals: QueueTotals | None = field(default=None, compare=False, repr=False)
+    """`None` for an exclusive queue, on a standby, and with brokers older than version 0.14."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FetchedMessage:
+    """A message that `RoutingAdmin.get` returns."""
+
+    exchange: str
+    """The exchange to which it was published."""
+    routing_key: str
+    """The routing key."""
+    properties: Table
+    """AMQP's properties by name, such as `content_type` and `headers`."""
+    body: bytes
+    """The body."""
+    is_redelivered: bool
+    """Whether it may have been delivered before."""
+    ready_count: int
+    """The ready messages behind it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import aio_pika
 import pytest
 from playwright.async_api import expect
-from support.console import MARKUP, check_page
+from support.console import MARKUP, HttpVisitor, check_page
 
 from logcluster.testing import Cluster
 
@@ -71,3 +73,16 @@ async def test_from_empty_pages_to_a_queue_and_its_consumer(cluster, page):
         await expect(main).to_contain_text(MARKUP)
         await check_page(page)
     assert (await page.goto("/amqp-queues/%2F/nothing")).status == 404
+
+
+async def test_the_management_api_lists_and_closes_connections(cluster, console):
+    async with HttpVisitor(console.url) as api, await aio_pika.connect(cluster.amqp_urls[0]) as connection:
+        closed = asyncio.Queue()
+        connection.close_callbacks.add(lambda _, error: closed.put_nowait(error))
+        queue = await (await connection.channel()).declare_queue("watched", exclusive=True)
+        await queue.consume(asyncio.Queue().put)
+        (consumer,) = (one for one in (await api.get("/api/consumers/%2F")).json() if one["queue"]["name"] == "watched")
+        path = f"/api/connections/{consumer['channel_details']['connection_name']}"
+        assert (await api.get(path)).json()["channels"] == 1
+        assert (await api.delete(path, headers={"X-Reason": "maintenance"})).status_code == 204
+        assert "maintenance" in str(await closed.get())

@@ -14,6 +14,7 @@ from support.console import MARKUP, HttpVisitor, text_of
 
 from logcluster.apps.console import app as console_app
 from logcluster.apps.console.access import logins, sessions, viewer
+from logcluster.apps.console.management import server as management
 from logcluster.apps.console.options import ConsoleOptions
 from logcluster.apps.console.pages import ROUTES
 from logcluster.apps.console.routing import Routes
@@ -102,10 +103,12 @@ class FakeClient:
     def __init__(self, world, credentials):
         self.world, self.admin, self.credentials = world, self, credentials
         self.user = credentials.get("user", "anonymous")
+        self.routing = None
         self.unanswered = asyncio.get_running_loop().create_future()
 
     async def __aenter__(self):
         self.world.attempts += 1
+        await asyncio.sleep(0)
         await self.who_am_i()
         self.world.clients.append(self)
 
@@ -502,3 +505,60 @@ def test_sessions_and_throttled_addresses_are_bounded():
     for number in range(THROTTLED_KEYS_MAX + 1):
         throttle.charge(number, 0)
     assert (throttle.wait_ms(0, 0), throttle.wait_ms(1, 0)) == (0, 10)
+
+
+API = [(route.method, "/api" + re.sub(r"{[^}]*}", "1", route.path)) for route in management.ROUTES]
+API_CHANGES = [(method, path) for method, path in API if method != "GET"]
+ALICE = ("alice", "secret")
+
+
+async def test_the_api_needs_credentials_and_a_session_can_only_read(start):
+    async with start(USERS) as (_, visitor):
+        browser = visitor()
+        for method, path in API:
+            response = await browser.request(method, path)
+            assert (response.status_code, response.headers["www-authenticate"][:5]) == (401, "Basic")
+        await browser.submit("/login?next=/form", {"user": "alice", "password": "secret"})
+        assert (await browser.get("/api/whoami")).json()["name"] == "alice"
+        for method, path in API_CHANGES:
+            assert (await browser.request(method, path)).status_code == 401
+
+
+@pytest.mark.parametrize(("is_read_only", "headers"), [(True, {}), (False, {"origin": "https://other.example"})])
+async def test_the_api_changes_nothing_in_read_only_mode_or_for_another_site(start, is_read_only, headers):
+    async with start(is_read_only=is_read_only) as (_, visitor):
+        for method, path in API_CHANGES:
+            assert (await visitor().request(method, path, headers=headers, auth=ALICE)).status_code == 403
+
+
+@pytest.mark.parametrize(("allows_anonymous", "status"), [(True, 200), (False, 403)])
+async def test_any_name_is_accepted_only_while_the_cluster_has_no_users(start, allows_anonymous, status):
+    async with start(allows_anonymous=allows_anonymous) as (world, visitor):
+        assert (await visitor().get("/api/whoami", auth=("guest", "guest"))).status_code == status
+        world.users = USERS
+        await world.advance(2_000)
+        assert (await visitor().get("/api/whoami", auth=("guest", "guest"))).status_code == 401
+
+
+async def test_a_tool_logs_in_once_until_it_is_idle_or_revoked(start):
+    async with start(USERS) as (world, visitor):
+        tool, attempts = visitor(), world.attempts
+        responses = await asyncio.gather(*(tool.get("/api/whoami", auth=ALICE) for _ in range(40)))
+        assert ({response.status_code for response in responses}, world.attempts) == ({200}, attempts + 1)
+        await world.advance(logins.TOOL_IDLE_MS + 1)
+        assert world.connected == []
+        body = bytes(management.BODY_BYTES_MAX + 1)
+        assert (await tool.post("/api/definitions", content=body, auth=ALICE)).status_code == 413
+        world.users["alice"] = "changed"
+        await world.advance(2_000)
+        assert (await tool.get("/api/whoami", auth=ALICE)).status_code == 401
+
+
+async def test_the_limit_on_failed_logins_also_covers_credentials_that_are_in_use(start):
+    async with start(USERS) as (_, visitor):
+        tool, other = visitor(), visitor(address="192.0.2.2")
+        await tool.get("/api/whoami", auth=ALICE)
+        for _ in range(10):
+            assert (await other.get("/api/whoami", auth=("alice", "wrong"))).status_code == 401
+        assert (await other.get("/api/whoami", auth=ALICE)).status_code == 429
+        assert (await tool.get("/api/whoami", auth=ALICE)).status_code == 200

@@ -7,10 +7,12 @@ import contextlib
 import json
 import logging
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
-from logcluster.apps.console.access.sessions import Sessions, Signer
+from logcluster.apps.console.access.sessions import SESSION_IDLE_MS, Sessions, Signer
 from logcluster.apps.console.access.viewer import Connect, Credentials, Viewer
 from logcluster.apps.console.fields import InvalidInput
+from logcluster.apps.web.authorization import throttled_name
 from logcluster.apps.web.throttle import LoginThrottle
 from logcluster.model.errors import (
     AuthenticationFailed,
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
     from logcluster.runtime.entropy import Entropy
 
 LOGINS_MAX: Final = 100
+TOOL_IDLE_MS: Final = 5 * 60_000
+"""Tools never log out, and each new token is another login."""
 UPKEEP_INTERVAL_MS: Final = 2_000
 RECONNECT_MS: Final = 1_000
 RECHECK_USERS_MS: Final = 10_000
@@ -39,6 +43,10 @@ log = logging.getLogger("logcluster.console")
 
 class LoginRequired(Exception):
     """The cluster has users, and the request has no valid session."""
+
+
+class WrongCredentials(InvalidInput):
+    """The cluster has rejected a password or token."""
 
 
 class Logins:
@@ -67,6 +75,7 @@ class Logins:
         self._refusal_until_ms = 0
         self._logged_failure = ""
         self._throttle = LoginThrottle()
+        self._tool_logins: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def new_session_id(self) -> str:
         return (self._entropy.random_id() + self._entropy.random_id()).hex()
@@ -93,6 +102,28 @@ class Logins:
             )
         return viewer
 
+    async def viewer_with(self, credentials: Credentials, address: str) -> Viewer:
+        """The viewer of a tool that sends its credentials with each request. A cluster without users accepts any.
+
+        Raises:
+            LoginRequired: The credentials are wrong.
+            InvalidInput: There were too many failed attempts, or as in `viewer_of`.
+            LogClusterError: The cluster is unreachable.
+        """
+        session_id = self.signer.sign("tool", json.dumps(sorted(credentials.items())))
+        async with self._tool_logins.setdefault(session_id, asyncio.Lock()):  # concurrent requests share one login
+            # Known credentials wait too, or passwords could be tried against them at any speed.
+            self._admit(credentials, address)
+            self._throttle.refund(address, throttled_name(credentials))
+            if self._sessions.use(session_id, self._clock.monotonic_ms()) is None:
+                with contextlib.suppress(LoginRequired):
+                    return await self.viewer_of("")
+                try:
+                    return await self._start_session(session_id, credentials, address, TOOL_IDLE_MS)
+                except WrongCredentials:
+                    raise LoginRequired from None
+        return await self.viewer_of(session_id)
+
     def history_of(self, viewer: Viewer) -> History:
         """The recorded history if nothing is hidden from the viewer; otherwise the viewer's own.
 
@@ -109,41 +140,45 @@ class Logins:
             InvalidInput: The credentials are wrong, or there were too many failed attempts.
             LogClusterError: The cluster is unreachable.
         """
+        session_id = self.new_session_id()
+        viewer = await self._start_session(session_id, credentials, address, SESSION_IDLE_MS)
+        viewer.checks_scope = bool(self._recorder_credentials)
+        viewer.start_monitor()
+        return session_id
+
+    async def _start_session(self, session_id: str, credentials: Credentials, address: str, idle_ms: int) -> Viewer:
         login = self.signer.sign("login", json.dumps(sorted(credentials.items())))
         fresh = await self._authenticate(credentials, address)
         if (known := self._viewers.get(login)) is not None and not await known.verify():
             await self._revoke(login, known)
-        is_new = login not in self._viewers
-        if is_new and len(self._viewers) >= LOGINS_MAX:
+        if login not in self._viewers and len(self._viewers) >= LOGINS_MAX:
             await fresh.close()
             raise InvalidInput(f"{LOGINS_MAX} users are logged in, which is the limit", status=503)
-        session_id = self.new_session_id()
-        self._sessions.start(session_id, login, self._clock.monotonic_ms())
-        if is_new:
-            self._viewers[login] = fresh
-            fresh.checks_scope = bool(self._recorder_credentials)
-            fresh.start_monitor()
-        else:
+        self._sessions.start(session_id, login, self._clock.monotonic_ms(), idle_ms)
+        if (viewer := self._viewers.setdefault(login, fresh)) is not fresh:
             await fresh.close()
         log.info("%s logged in from %s", printable(fresh.caller.principal), printable(address))
-        return session_id
+        return viewer
 
     def log_out(self, session_id: str) -> None:
         self._sessions.end(session_id)
 
+    def _admit(self, credentials: Credentials, address: str) -> None:
+        if wait_s := self._throttle.admit(address, throttled_name(credentials), self._clock.monotonic_ms()):
+            raise InvalidInput("too many failed logins", hint=f"try again in {wait_s} s", status=429)
+
     async def _authenticate(self, credentials: Credentials, address: str) -> Viewer:
         user = credentials.get("user")
-        if wait_s := self._throttle.admit(address, user or "", self._clock.monotonic_ms()):
-            raise InvalidInput("too many failed logins", hint=f"try again in {wait_s} s", status=429)
+        self._admit(credentials, address)
         try:
             viewer = await Viewer.open(self._connect, credentials, self._clock)
         except RequestError as error:
             log.warning("a login from %s failed", printable(address))
             reason = "the token was not accepted" if user is None else "the user name or password is wrong"
-            raise InvalidInput(reason, status=403) from error
+            raise WrongCredentials(reason, status=403) from error
         except LogClusterError as error:
             raise self._for_strangers(error) from None
-        self._throttle.refund(address, user or "")
+        self._throttle.refund(address, throttled_name(credentials))
         # A cluster without users may accept any credentials. Such a session must not outlive that state.
         if not viewer.caller.rights_apply:
             await viewer.close()

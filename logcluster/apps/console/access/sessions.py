@@ -41,9 +41,10 @@ class _Session:
     login: str
     started_ms: int
     used_ms: int
+    idle_ms_max: int
 
     def has_expired(self, now_ms: int) -> bool:
-        return now_ms - self.used_ms > SESSION_IDLE_MS or now_ms - self.started_ms > SESSION_AGE_MS_MAX
+        return now_ms - self.used_ms > self.idle_ms_max or now_ms - self.started_ms > SESSION_AGE_MS_MAX
 
 
 class Sessions:
@@ -52,12 +53,12 @@ class Sessions:
     def __init__(self) -> None:
         self._sessions: dict[str, _Session] = {}
 
-    def start(self, session_id: str, login: str, now_ms: int) -> None:
+    def start(self, session_id: str, login: str, now_ms: int, idle_ms_max: int = SESSION_IDLE_MS) -> None:
         """Start a session. If the login has too many, the one that was idle the longest ends."""
         others = [one for one, session in self._sessions.items() if session.login == login]
         if len(others) >= SESSIONS_PER_LOGIN_MAX:
             self.end(min(others, key=lambda one: self._sessions[one].used_ms))
-        self._sessions[session_id] = _Session(login, now_ms, now_ms)
+        self._sessions[session_id] = _Session(login, now_ms, now_ms, idle_ms_max)
 
     def use(self, session_id: str, now_ms: int) -> str | None:
         """The login of a session, or None if it has ended."""

@@ -54,7 +54,7 @@ class Viewer:
         self._clock = clock
         self._scope = TaskScope("console/viewer")
         self.decoder = PageDecoder(client, self._scope, clock)
-        self._is_revoked = False
+        self._is_revoked = self._is_monitoring = False
         self._verification: asyncio.Task[None] | None = None
         self._verification_ms = 0
 
@@ -74,7 +74,9 @@ class Viewer:
             raise
 
     def start_monitor(self) -> None:
-        self._scope.spawn(self.monitor.run(), name="monitor")
+        if not self._is_monitoring:
+            self._is_monitoring = True
+            self._scope.spawn(self.monitor.run(), name="monitor")
 
     def invalidate(self) -> None:
         """Make the next page reflect a change that this viewer has just made."""

@@ -27,6 +27,7 @@ from logcluster.model.ids import Endpoint, TopicId
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.runtime.turn_end import TurnEnd
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb, consuming_pb2_grpc
+from logcluster.wire.routing_messages import counts_from_proto
 
 
 class DurableConsuming:
@@ -97,11 +98,7 @@ class DurableConsuming:
             return QueueCounts(ready_count=0, unacknowledged_count=0, consumer_count=0)
         attachment = self._attachment(queue)
         event = await attachment.call(attachment.request(Operation(kind=Operation.KIND_COUNT, is_use=is_use)))
-        return QueueCounts(
-            ready_count=event.ready_count,
-            unacknowledged_count=event.unacknowledged_count,
-            consumer_count=event.consumer_count,
-        )
+        return counts_from_proto(event)
 
     async def dependents(self, queue: NamedQueue, *, checks_brokers: bool) -> Dependents:
         """See `Consuming.dependents`."""

@@ -21,11 +21,13 @@ from logcluster.broker.relay.consuming.stock import ROUND_SIZE_BYTES, Stock
 from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.queues.counts import QueueCounts
 from logcluster.model.backoff import Backoff
 from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, QueueNotFound
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
 from logcluster.model.routing.entries import NamedQueue
+from logcluster.wire.gen.logcluster.v1.routing_pb2 import QueueTotals
 from logcluster.wire.status import error_detail
 
 GRACE_MS: Final = 1_000
@@ -432,6 +434,18 @@ class ServedQueue:
             high_watermark=replica.high_watermark,
             letter_count=letter_count,
             may_have_consumers=may_have_consumers,
+            totals=self._totals(),
+        )
+
+    def _totals(self) -> QueueTotals:
+        replica = self._leadership.replica
+        counts = self._environment.queues.counters.by_queue.get((replica.topic, replica.topic)) or QueueCounts()
+        return QueueTotals(
+            broker_id=self._environment.broker_id,
+            published_count=replica.high_watermark,
+            delivered_count=counts.delivered,
+            redelivered_count=counts.redelivered,
+            acknowledged_count=counts.accepted,
         )
 
     def consumer_count(self) -> int:

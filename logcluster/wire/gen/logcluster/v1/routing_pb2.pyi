@@ -26,21 +26,32 @@ class ListDefinitionsRequest(_message.Message):
 
     VIRTUAL_HOST_FIELD_NUMBER: _builtins.int
     OMITS_BINDINGS_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
     virtual_host: _builtins.str
     """Absent for all virtual hosts."""
     omits_bindings: _builtins.bool
+    name: _builtins.str
+    """Selects the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`.
+    The call fails if the caller may not describe the name. Brokers before 0.14 ignore it.
+    """
     def __init__(
         self,
         *,
         virtual_host: _builtins.str | None = ...,
         omits_bindings: _builtins.bool = ...,
+        name: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_virtual_host", b"_virtual_host", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_virtual_host", b"_virtual_host", "name", b"name", "virtual_host", b"virtual_host"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_virtual_host", b"_virtual_host", "omits_bindings", b"omits_bindings", "virtual_host", b"virtual_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_virtual_host", b"_virtual_host", "name", b"name", "omits_bindings", b"omits_bindings", "virtual_host", b"virtual_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
+    _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
     _WhichOneofReturnType__virtual_host: _TypeAlias = _typing.Literal["virtual_host"]  # noqa: Y015
     _WhichOneofArgType__virtual_host: _TypeAlias = _typing.Literal["_virtual_host", b"_virtual_host"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__virtual_host) -> _WhichOneofReturnType__virtual_host | None: ...
 
 Global___ListDefinitionsRequest: _TypeAlias = ListDefinitionsRequest  # noqa: Y015
@@ -121,12 +132,17 @@ class QueueCount(_message.Message):
     READY_COUNT_FIELD_NUMBER: _builtins.int
     UNACKNOWLEDGED_COUNT_FIELD_NUMBER: _builtins.int
     CONSUMER_COUNT_FIELD_NUMBER: _builtins.int
+    TOTALS_FIELD_NUMBER: _builtins.int
     ready_count: _builtins.int
     unacknowledged_count: _builtins.int
     consumer_count: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail:
         """Set if the queue could not be counted."""
+
+    @_builtins.property
+    def totals(self) -> Global___QueueTotals:
+        """Absent for an exclusive queue, on a standby, and from brokers before 0.14."""
 
     def __init__(
         self,
@@ -135,14 +151,50 @@ class QueueCount(_message.Message):
         ready_count: _builtins.int = ...,
         unacknowledged_count: _builtins.int = ...,
         consumer_count: _builtins.int = ...,
+        totals: Global___QueueTotals | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "totals", b"totals"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumer_count", b"consumer_count", "error", b"error", "ready_count", b"ready_count", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumer_count", b"consumer_count", "error", b"error", "ready_count", b"ready_count", "totals", b"totals", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___QueueCount: _TypeAlias = QueueCount  # noqa: Y015
+
+@_typing.final
+class QueueTotals(_message.Message):
+    """Counters for rates. Except for the first, they cover only the current process of the leader."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISHED_COUNT_FIELD_NUMBER: _builtins.int
+    DELIVERED_COUNT_FIELD_NUMBER: _builtins.int
+    REDELIVERED_COUNT_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGED_COUNT_FIELD_NUMBER: _builtins.int
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    published_count: _builtins.int
+    """The end offset of the queue's log."""
+    delivered_count: _builtins.int
+    redelivered_count: _builtins.int
+    acknowledged_count: _builtins.int
+    broker_id: _builtins.int
+    """The leader."""
+    def __init__(
+        self,
+        *,
+        published_count: _builtins.int = ...,
+        delivered_count: _builtins.int = ...,
+        redelivered_count: _builtins.int = ...,
+        acknowledged_count: _builtins.int = ...,
+        broker_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged_count", b"acknowledged_count", "broker_id", b"broker_id", "delivered_count", b"delivered_count", "published_count", b"published_count", "redelivered_count", b"redelivered_count"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___QueueTotals: _TypeAlias = QueueTotals  # noqa: Y015
 
 @_typing.final
 class CountQueuesResponse(_message.Message):
@@ -544,6 +596,157 @@ class ChangePoliciesResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ChangePoliciesResponse: _TypeAlias = ChangePoliciesResponse  # noqa: Y015
+
+@_typing.final
+class RoutedMessage(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EXCHANGE_FIELD_NUMBER: _builtins.int
+    ROUTING_KEY_FIELD_NUMBER: _builtins.int
+    PROPERTIES_FIELD_NUMBER: _builtins.int
+    BODY_FIELD_NUMBER: _builtins.int
+    exchange: _builtins.str
+    routing_key: _builtins.str
+    properties: _builtins.bytes
+    """The property flags and the property list of an AMQP 0-9-1 content header. Empty for none."""
+    body: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        exchange: _builtins.str = ...,
+        routing_key: _builtins.str = ...,
+        properties: _builtins.bytes = ...,
+        body: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["body", b"body", "exchange", b"exchange", "properties", b"properties", "routing_key", b"routing_key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RoutedMessage: _TypeAlias = RoutedMessage  # noqa: Y015
+
+@_typing.final
+class PublishMessageRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VIRTUAL_HOST_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    virtual_host: _builtins.str
+    @_builtins.property
+    def message(self) -> Global___RoutedMessage: ...
+    def __init__(
+        self,
+        *,
+        virtual_host: _builtins.str = ...,
+        message: Global___RoutedMessage | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "virtual_host", b"virtual_host"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishMessageRequest: _TypeAlias = PublishMessageRequest  # noqa: Y015
+
+@_typing.final
+class PublishMessageResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    IS_ROUTED_FIELD_NUMBER: _builtins.int
+    is_routed: _builtins.bool
+    @_builtins.property
+    def error(self) -> _errors_pb2.ErrorDetail:
+        """If one queue has failed, others may have stored the message."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.ErrorDetail | None = ...,
+        is_routed: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "is_routed", b"is_routed"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishMessageResponse: _TypeAlias = PublishMessageResponse  # noqa: Y015
+
+@_typing.final
+class GetMessagesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    count: _builtins.int
+    outcome: _builtins.str
+    """"requeue" (the default), "ack" or "reject"."""
+    @_builtins.property
+    def queue(self) -> Global___QueueName: ...
+    def __init__(
+        self,
+        *,
+        queue: Global___QueueName | None = ...,
+        count: _builtins.int = ...,
+        outcome: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "outcome", b"outcome", "queue", b"queue"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetMessagesRequest: _TypeAlias = GetMessagesRequest  # noqa: Y015
+
+@_typing.final
+class FetchedMessage(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    IS_REDELIVERED_FIELD_NUMBER: _builtins.int
+    READY_COUNT_FIELD_NUMBER: _builtins.int
+    is_redelivered: _builtins.bool
+    ready_count: _builtins.int
+    """The ready messages behind this one."""
+    @_builtins.property
+    def message(self) -> Global___RoutedMessage: ...
+    def __init__(
+        self,
+        *,
+        message: Global___RoutedMessage | None = ...,
+        is_redelivered: _builtins.bool = ...,
+        ready_count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_redelivered", b"is_redelivered", "message", b"message", "ready_count", b"ready_count"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchedMessage: _TypeAlias = FetchedMessage  # noqa: Y015
+
+@_typing.final
+class GetMessagesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MESSAGES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def messages(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchedMessage]: ...
+    def __init__(
+        self,
+        *,
+        messages: _abc.Iterable[Global___FetchedMessage] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["messages", b"messages"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetMessagesResponse: _TypeAlias = GetMessagesResponse  # noqa: Y015
 
 @_typing.final
 class ListConnectionsRequest(_message.Message):

@@ -9,8 +9,9 @@ from logcluster.wire.gen.logcluster.v1 import routing_pb2 as logcluster_dot_v1_d
 
 class RoutingServiceStub:
     """Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-    handle every call, except the two for connections. All calls are safe to retry: declaring an
-    equivalent entry, and deleting one that does not exist, succeed and change nothing.
+    handle every call, except the two for connections. Except for the two for messages, all
+    are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+    and change nothing.
     """
 
     def __init__(self, channel):
@@ -79,6 +80,16 @@ class RoutingServiceStub:
                 request_serializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesResponse.FromString,
                 _registered_method=True)
+        self.PublishMessage = channel.unary_unary(
+                '/logcluster.v1.RoutingService/PublishMessage',
+                request_serializer=logcluster_dot_v1_dot_routing__pb2.PublishMessageRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_routing__pb2.PublishMessageResponse.FromString,
+                _registered_method=True)
+        self.GetMessages = channel.unary_unary(
+                '/logcluster.v1.RoutingService/GetMessages',
+                request_serializer=logcluster_dot_v1_dot_routing__pb2.GetMessagesRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_routing__pb2.GetMessagesResponse.FromString,
+                _registered_method=True)
         self.ListConnections = channel.unary_stream(
                 '/logcluster.v1.RoutingService/ListConnections',
                 request_serializer=logcluster_dot_v1_dot_routing__pb2.ListConnectionsRequest.SerializeToString,
@@ -93,8 +104,9 @@ class RoutingServiceStub:
 
 class RoutingServiceServicer:
     """Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-    handle every call, except the two for connections. All calls are safe to retry: declaring an
-    equivalent entry, and deleting one that does not exist, succeed and change nothing.
+    handle every call, except the two for connections. Except for the two for messages, all
+    are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+    and change nothing.
     """
 
     def ListDefinitions(self, request, context):
@@ -177,6 +189,20 @@ class RoutingServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PublishMessage(self, request, context):
+        """Publishes one message, and waits until its queues have stored it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetMessages(self, request, context):
+        """Takes up to 1,000 ready messages, or about 4 MiB, and settles them before it responds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListConnections(self, request, context):
         """Streams the connections of the broker that is asked.
         """
@@ -254,6 +280,16 @@ def add_RoutingServiceServicer_to_server(servicer, server):
                     request_deserializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_routing__pb2.ChangePoliciesResponse.SerializeToString,
             ),
+            'PublishMessage': grpc.unary_unary_rpc_method_handler(
+                    servicer.PublishMessage,
+                    request_deserializer=logcluster_dot_v1_dot_routing__pb2.PublishMessageRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_routing__pb2.PublishMessageResponse.SerializeToString,
+            ),
+            'GetMessages': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetMessages,
+                    request_deserializer=logcluster_dot_v1_dot_routing__pb2.GetMessagesRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_routing__pb2.GetMessagesResponse.SerializeToString,
+            ),
             'ListConnections': grpc.unary_stream_rpc_method_handler(
                     servicer.ListConnections,
                     request_deserializer=logcluster_dot_v1_dot_routing__pb2.ListConnectionsRequest.FromString,
@@ -274,8 +310,9 @@ def add_RoutingServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class RoutingService:
     """Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-    handle every call, except the two for connections. All calls are safe to retry: declaring an
-    equivalent entry, and deleting one that does not exist, succeed and change nothing.
+    handle every call, except the two for connections. Except for the two for messages, all
+    are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+    and change nothing.
     """
 
     @staticmethod
@@ -592,6 +629,60 @@ class RoutingService:
             '/logcluster.v1.RoutingService/ChangePolicies',
             logcluster_dot_v1_dot_routing__pb2.ChangePoliciesRequest.SerializeToString,
             logcluster_dot_v1_dot_routing__pb2.ChangePoliciesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PublishMessage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.RoutingService/PublishMessage',
+            logcluster_dot_v1_dot_routing__pb2.PublishMessageRequest.SerializeToString,
+            logcluster_dot_v1_dot_routing__pb2.PublishMessageResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetMessages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.RoutingService/GetMessages',
+            logcluster_dot_v1_dot_routing__pb2.GetMessagesRequest.SerializeToString,
+            logcluster_dot_v1_dot_routing__pb2.GetMessagesResponse.FromString,
             options,
             channel_credentials,
             insecure,

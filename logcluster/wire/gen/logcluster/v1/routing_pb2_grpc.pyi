@@ -26,8 +26,9 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 class RoutingServiceStub:
     """Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-    handle every call, except the two for connections. All calls are safe to retry: declaring an
-    equivalent entry, and deleting one that does not exist, succeed and change nothing.
+    handle every call, except the two for connections. Except for the two for messages, all
+    are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+    and change nothing.
     """
 
     @_typing.overload
@@ -54,6 +55,10 @@ class RoutingServiceStub:
     Unbind: _grpc.UnaryUnaryMultiCallable[_routing_pb2.UnbindRequest, _routing_pb2.UnbindResponse]
     ChangePolicies: _grpc.UnaryUnaryMultiCallable[_routing_pb2.ChangePoliciesRequest, _routing_pb2.ChangePoliciesResponse]
     """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
+    PublishMessage: _grpc.UnaryUnaryMultiCallable[_routing_pb2.PublishMessageRequest, _routing_pb2.PublishMessageResponse]
+    """Publishes one message, and waits until its queues have stored it."""
+    GetMessages: _grpc.UnaryUnaryMultiCallable[_routing_pb2.GetMessagesRequest, _routing_pb2.GetMessagesResponse]
+    """Takes up to 1,000 ready messages, or about 4 MiB, and settles them before it responds."""
     ListConnections: _grpc.UnaryStreamMultiCallable[_routing_pb2.ListConnectionsRequest, _routing_pb2.ListConnectionsResponse]
     """Streams the connections of the broker that is asked."""
     CloseConnection: _grpc.UnaryUnaryMultiCallable[_routing_pb2.CloseConnectionRequest, _routing_pb2.CloseConnectionResponse]
@@ -62,8 +67,9 @@ class RoutingServiceStub:
 @_typing.type_check_only
 class RoutingServiceAsyncStub(RoutingServiceStub):
     """Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-    handle every call, except the two for connections. All calls are safe to retry: declaring an
-    equivalent entry, and deleting one that does not exist, succeed and change nothing.
+    handle every call, except the two for connections. Except for the two for messages, all
+    are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+    and change nothing.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -87,6 +93,10 @@ class RoutingServiceAsyncStub(RoutingServiceStub):
     Unbind: _aio.UnaryUnaryMultiCallable[_routing_pb2.UnbindRequest, _routing_pb2.UnbindResponse]  # type: ignore[assignment]
     ChangePolicies: _aio.UnaryUnaryMultiCallable[_routing_pb2.ChangePoliciesRequest, _routing_pb2.ChangePoliciesResponse]  # type: ignore[assignment]
     """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
+    PublishMessage: _aio.UnaryUnaryMultiCallable[_routing_pb2.PublishMessageRequest, _routing_pb2.PublishMessageResponse]  # type: ignore[assignment]
+    """Publishes one message, and waits until its queues have stored it."""
+    GetMessages: _aio.UnaryUnaryMultiCallable[_routing_pb2.GetMessagesRequest, _routing_pb2.GetMessagesResponse]  # type: ignore[assignment]
+    """Takes up to 1,000 ready messages, or about 4 MiB, and settles them before it responds."""
     ListConnections: _aio.UnaryStreamMultiCallable[_routing_pb2.ListConnectionsRequest, _routing_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """Streams the connections of the broker that is asked."""
     CloseConnection: _aio.UnaryUnaryMultiCallable[_routing_pb2.CloseConnectionRequest, _routing_pb2.CloseConnectionResponse]  # type: ignore[assignment]
@@ -94,8 +104,9 @@ class RoutingServiceAsyncStub(RoutingServiceStub):
 
 class RoutingServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages the virtual hosts, exchanges, queues and bindings that AMQP clients use. Any broker can
-    handle every call, except the two for connections. All calls are safe to retry: declaring an
-    equivalent entry, and deleting one that does not exist, succeed and change nothing.
+    handle every call, except the two for connections. Except for the two for messages, all
+    are safe to retry: declaring an equivalent entry, and deleting one that does not exist, succeed
+    and change nothing.
     """
 
     @_abc_1.abstractmethod
@@ -189,6 +200,22 @@ class RoutingServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_routing_pb2.ChangePoliciesResponse, _abc.Awaitable[_routing_pb2.ChangePoliciesResponse]]:
         """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
+
+    @_abc_1.abstractmethod
+    def PublishMessage(
+        self,
+        request: _routing_pb2.PublishMessageRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_routing_pb2.PublishMessageResponse, _abc.Awaitable[_routing_pb2.PublishMessageResponse]]:
+        """Publishes one message, and waits until its queues have stored it."""
+
+    @_abc_1.abstractmethod
+    def GetMessages(
+        self,
+        request: _routing_pb2.GetMessagesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_routing_pb2.GetMessagesResponse, _abc.Awaitable[_routing_pb2.GetMessagesResponse]]:
+        """Takes up to 1,000 ready messages, or about 4 MiB, and settles them before it responds."""
 
     @_abc_1.abstractmethod
     def ListConnections(

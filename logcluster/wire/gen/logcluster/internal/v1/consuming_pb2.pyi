@@ -9,6 +9,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as _errors_pb2
+from logcluster.wire.gen.logcluster.v1 import routing_pb2 as _routing_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -306,6 +307,7 @@ class LinkEvent(_message.Message):
     HIGH_WATERMARK_FIELD_NUMBER: _builtins.int
     LETTER_COUNT_FIELD_NUMBER: _builtins.int
     MAY_HAVE_CONSUMERS_FIELD_NUMBER: _builtins.int
+    TOTALS_FIELD_NUMBER: _builtins.int
     kind: Global___LinkEvent.Kind.ValueType
     handle: _builtins.int
     sequence: _builtins.int
@@ -331,6 +333,10 @@ class LinkEvent(_message.Message):
 
     @_builtins.property
     def hands(self) -> _containers.RepeatedCompositeFieldContainer[Global___Hand]: ...
+    @_builtins.property
+    def totals(self) -> _routing_pb2.QueueTotals:
+        """COUNT: absent from releases before 0.14."""
+
     def __init__(
         self,
         *,
@@ -349,10 +355,11 @@ class LinkEvent(_message.Message):
         high_watermark: _builtins.int = ...,
         letter_count: _builtins.int = ...,
         may_have_consumers: _builtins.bool = ...,
+        totals: _routing_pb2.QueueTotals | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "totals", b"totals"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "consumer_count", b"consumer_count", "doubtful_offset", b"doubtful_offset", "error", b"error", "handle", b"handle", "hands", b"hands", "high_watermark", b"high_watermark", "holder_id", b"holder_id", "kind", b"kind", "last_stable_offset", b"last_stable_offset", "letter_count", b"letter_count", "may_have_consumers", b"may_have_consumers", "ready_count", b"ready_count", "sequence", b"sequence", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "consumer_count", b"consumer_count", "doubtful_offset", b"doubtful_offset", "error", b"error", "handle", b"handle", "hands", b"hands", "high_watermark", b"high_watermark", "holder_id", b"holder_id", "kind", b"kind", "last_stable_offset", b"last_stable_offset", "letter_count", b"letter_count", "may_have_consumers", b"may_have_consumers", "ready_count", b"ready_count", "sequence", b"sequence", "totals", b"totals", "unacknowledged_count", b"unacknowledged_count"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

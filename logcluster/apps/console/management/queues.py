@@ -1,0 +1,112 @@
+"""`/api/queues`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from starlette.responses import Response
+
+from logcluster.apps.console.management.call import Call, Row, done, metadata_of, node_name, not_found
+from logcluster.apps.console.management.lists import columns_of, many, one, wants
+from logcluster.apps.console.management.statistics import Reading, summary
+from logcluster.apps.console.routing import Routes
+from logcluster.apps.routing.export import queue_fields
+from logcluster.core.catalog.equivalence import queue_type_of
+from logcluster.core.catalog.policies import with_default_type
+from logcluster.model.errors import ReservedName
+from logcluster.model.routing.entries import RESERVED_PREFIX, AppliedPolicy, NamedQueue
+from logcluster.model.routing.table_json import table_to_plain
+
+routes = Routes()
+
+
+async def readings_of(call: Call, queues: Sequence[NamedQueue], *fields: str) -> dict[int, Reading] | None:
+    """Sample the queues, unless the request needs none of the fields with these prefixes."""
+    query, is_brief = call.query, call.query.flag("disable_stats")
+    if not wants(query, *fields) or (is_brief and not query.flag("enable_queue_totals")):
+        return None
+    names = [query.text("sort"), *(path[0] for path in columns_of(query))]
+    with_rates = wants(query, "message_stats", "queue_totals") or any("_details" in name for name in names)
+    return await call.statistics.read(queues, with_rates=with_rates and not is_brief)
+
+
+def _row(queue: NamedQueue) -> Row:
+    policy = queue.policy or AppliedPolicy()
+    return {
+        **queue_fields(queue),
+        "type": queue_type_of(queue),
+        "exclusive": queue.owner is not None,
+        "policy": policy.name or None,
+        "operator_policy": policy.operator_name or None,
+        "effective_policy_definition": table_to_plain(policy.definition),
+    }
+
+
+async def _counted(call: Call, queues: Sequence[NamedQueue], rows: list[Row]) -> list[Row]:
+    if (readings := await readings_of(call, queues, "message", "consumers", "node", "state")) is None:
+        return rows
+    return [
+        {**row, **summary([reading]), "node": node_name(reading.latest.broker_id), "state": "running"}
+        for queue, row in zip(queues, rows, strict=True)
+        if (reading := readings.get(queue.id))
+    ]
+
+
+async def _find(call: Call, vhost: str, name: str) -> NamedQueue | None:
+    return next((queue for queue in (await call.definitions(vhost, name=name)).queues if queue.name == name), None)
+
+
+@routes.get("/queues/{vhost}")
+@routes.get("/queues/detailed")
+@routes.get("/queues")
+async def list_queues(call: Call, vhost: str | None = None) -> Response:
+    queues = {(queue.virtual_host, queue.name): queue for queue in (await call.definitions(vhost)).queues}
+
+    async def complete(rows: list[Row]) -> list[Row]:
+        return await _counted(call, [queues[row["vhost"], row["name"]] for row in rows], rows)
+
+    return await many(call, map(_row, queues.values()), complete)
+
+
+@routes.get("/queues/{vhost}/{name}")
+async def show_queue(call: Call, vhost: str, name: str) -> Response:
+    if (queue := await _find(call, vhost, name)) is None or not (rows := await _counted(call, [queue], [_row(queue)])):
+        raise not_found()
+    return one(call, rows[0])
+
+
+@routes.put("/queues/{vhost}/{name}")
+async def declare_queue(call: Call, vhost: str, name: str) -> Response:
+    body = call.body()
+    queue = NamedQueue(
+        virtual_host=vhost,
+        name=name,
+        is_durable=body.flag("durable"),
+        is_auto_delete=body.flag("auto_delete"),
+        arguments=body.table("arguments"),
+    )
+    found = await call.definitions(vhost, name=name)
+    types = [queue_type_of(existing) for existing in found.queues if existing.name == name]
+    if "classic" not in types:  # brokers apply the default only for AMQP connections
+        queue = with_default_type(queue, metadata_of(found, vhost)[vhost]["default_queue_type"])
+    if not types and name.startswith(RESERVED_PREFIX):
+        raise ReservedName(f"queue name '{name}' contains reserved prefix '{RESERVED_PREFIX}*'")
+    await call.admin.routing.declare_queue(queue)
+    return done(is_created=not types)
+
+
+@routes.delete("/queues/{vhost}/{name}")
+async def delete_queue(call: Call, vhost: str, name: str) -> Response:
+    if await _find(call, vhost, name) is None:
+        raise not_found()
+    if_empty, if_unused = call.query.flag("if-empty"), call.query.flag("if-unused")
+    await call.admin.routing.delete_queue(name, virtual_host=vhost, if_empty=if_empty, if_unused=if_unused)
+    return done()
+
+
+@routes.delete("/queues/{vhost}/{name}/contents")
+async def purge_queue(call: Call, vhost: str, name: str) -> Response:
+    if await _find(call, vhost, name) is None:
+        raise not_found()
+    await call.admin.routing.purge_queue(name, virtual_host=vhost)
+    return done()
