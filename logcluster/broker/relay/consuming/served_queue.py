@@ -271,9 +271,8 @@ class ServedQueue:
                 for holding in subscriber.holders.values():
                     dispatch.update_credit(holding)
         self._follow_room(dispatch)
-        if self._last_give_back is not None or is_handing_over or not dispatch.consumers.credit:
-            return False
-        if not dispatch.stock.has_ready:
+        must_wait = self._last_give_back is not None or is_handing_over
+        if must_wait or not dispatch.consumers.credit or not dispatch.stock.has_ready:
             return False
         try:
             count = await dispatch.deliver()
