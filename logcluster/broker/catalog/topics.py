@@ -157,7 +157,7 @@ class QueueTopics:
 
     def _is_outdated(self, topic: str) -> bool:
         queue, image = self._state.by_topic.get(topic), self._metadata.image
-        if queue is None or queue.topic_id not in image.topics or standby_source_of(self._topic(topic)):
+        if not (queue and queue.topic_id and queue.topic_id in image.topics) or standby_source_of(self._topic(topic)):
             return False
         is_foreign = image.topics[queue.topic_id].config.get(QUEUE_GROUP_KEY, topic) != topic
         return not is_foreign and not has_settings(self._effective(queue), image)
