@@ -165,7 +165,7 @@ async def test_a_kafka_fetch_gets_a_retriable_error_but_not_at_once(rig):
     with rig.outage():
         for _ in range(3):  # the broker knows the error by the second request
             began_s = time.monotonic()
-            response = await kafka_call(rig, "paced", FetchRequest[4](max_wait_ms=30_000, min_bytes=1, topics=topics))
+            response = await kafka_call(rig, "paced", FetchRequest[6](max_wait_ms=30_000, min_bytes=1, topics=topics))
             assert time.monotonic() - began_s >= 0.09
             assert response.responses[0].partitions[0].error_code == 56
 
