@@ -282,7 +282,7 @@ def json_schema_of(cls: Any) -> dict[str, Any]:
             schema = pydantic_json_schema(cls)
         else:
             schema = msgspec.json.schema(cls)
-    except (TypeError, NameError, RuntimeError) as error:
+    except (TypeError, NameError, RuntimeError, KeyError) as error:  # KeyError: same-named classes in msgspec 0.22
         raise InvalidConfig(
             f"cannot derive a JSON Schema for {cls.__name__}: {error}",
             hint="change the class, or give the schema yourself: JsonSchema(CLASS, schema=TEXT)",

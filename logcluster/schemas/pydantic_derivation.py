@@ -25,7 +25,7 @@ def pydantic_json_schema(cls: Any) -> Any:
         return cls.model_json_schema(**options)
     schema = TypeAdapter(cls).json_schema(**options)
     # Releases up to 0.13.0 registered msgspec's schema for every dataclass. It stays wherever it fits.
-    with suppress(TypeError, NameError, RuntimeError):
+    with suppress(TypeError, NameError, RuntimeError, KeyError):
         earlier = msgspec.json.schema(cls)
         written = {cls.__name__: schema} | schema.get("$defs", {})
         if all(_fits(written[name], one) for name, one in earlier["$defs"].items() if name in written):
