@@ -160,7 +160,9 @@ def servicers(access: Access) -> dict[str, Any]:
         "MqttService": MqttServicer(MqttAdminRequests(beyond, beyond, access=access)),
         "RestoreService": RestoreServicer(RestoreRequests(beyond, access=access)),
         "RoutingService": RoutingServicer(
-            RoutingRequests(routing, broker_id=1, incarnation_id=b"", has_users=beyond), turns=LoopBudget()
+            RoutingRequests(routing, broker_id=1, incarnation_id=b"", has_users=beyond),
+            messages=beyond,
+            turns=LoopBudget(),
         ),
         "ScheduleService": ScheduleServicer(
             ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond),
