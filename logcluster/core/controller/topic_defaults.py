@@ -10,7 +10,7 @@ from logcluster.core.metadata.records import ConfigRecord, MetadataRecord
 from logcluster.core.metadata.standby_topics import standby_source_of
 from logcluster.core.metadata.tiering_settings import check_tiering_settings, may_have_objects
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.core.metadata.topic_defaults import TOPIC_KEYS, protecting_overrides, settings_under
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS, holds_state, protecting_overrides, settings_under
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.limits import METADATA_BATCH_RECORDS_MAX
 
@@ -34,6 +34,9 @@ def consequences_of_defaults(
         kept: dict[str, str] = {}
         if topic.name in letter_topics or standby_source_of(topic) or topic.config.get("restore.id"):
             kept = protecting_overrides(topic.name, topic.config, before=before, after=after)
+        elif holds_state(topic.name, topic.config):  # it may have relied on a long default
+            endangered = protecting_overrides(topic.name, topic.config, before=before, after=after)
+            kept = {key: text for key, text in endangered.items() if key == "retention.ms"}
         elif topic.name in mqtt_topics or may_have_objects(topic):
             endangered = protecting_overrides(topic.name, topic.config, before=before, after=after)
             kept = {key: text for key, text in endangered.items() if (key, text) == ("cleanup.policy", "delete")}

@@ -60,7 +60,7 @@ def inherited_values(name: str, overrides: Mapping[str, str], defaults: Mapping[
         return NO_DEFAULTS
     if is_internal(name):
         defaults = {key: text for key, text in defaults.items() if key == "min.insync.replicas"}
-    elif not _holds_state(name, overrides):
+    elif not holds_state(name, overrides):
         return defaults
     return {key: text for key, text in defaults.items() if _is_as_safe(key, text, CONFIG_KEYS[key].default)}
 
@@ -70,7 +70,8 @@ def settings_under(defaults: Mapping[str, str], name: str, overrides: Mapping[st
     return TopicConfig.of_topic(name, {**inherited_values(name, overrides, defaults), **overrides})
 
 
-def _holds_state(name: str, overrides: Mapping[str, str]) -> bool:
+def holds_state(name: str, overrides: Mapping[str, str]) -> bool:
+    """Whether a topic is a queue, has dead letters, or belongs to one of our applications."""
     return (
         bool(overrides.get(QUEUE_GROUP_KEY))
         or name.startswith(DEAD_LETTER_TOPICS)

@@ -42,7 +42,7 @@ ABLATIONS: Final = (
         promise="P11",
         source="KIP-226 (dynamic broker configuration)",
         expected=EARLY,
-        patch=Patch(Edit(topic_defaults._holds_state, "bool(overrides.get(QUEUE_GROUP_KEY))", "False")),
+        patch=Patch(Edit(topic_defaults.holds_state, "bool(overrides.get(QUEUE_GROUP_KEY))", "False")),
     ),
     Ablation(
         name="cluster-time",

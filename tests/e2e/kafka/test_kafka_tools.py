@@ -54,3 +54,14 @@ def test_topics_records_settings_and_groups(cluster: SyncCluster) -> None:
     assert "PartitionCount: 2" in tools.run("TopicCommand", "--describe", *of_topic)
     tools.run("TopicCommand", "--delete", *of_topic)
     assert topic not in tools.run("TopicCommand", "--list").split()
+
+
+def test_topic_defaults(cluster: SyncCluster) -> None:
+    tools, entity = Tools(cluster), ("--entity-type", "brokers", "--entity-default")
+    tools.run("ConfigCommand", "--alter", *entity, "--add-config", "log.retention.ms=999000000")
+    try:
+        assert "{DYNAMIC_DEFAULT_BROKER_CONFIG:log.retention.ms=999000000}" in tools.run(
+            "ConfigCommand", "--describe", *entity
+        )
+    finally:
+        tools.run("ConfigCommand", "--alter", *entity, "--delete-config", "log.retention.ms")

@@ -87,11 +87,13 @@ def test_no_default_endangers_state(name, config):
     assert settings(earlier, name) == create(later, name, config) == expected
 
 
-def test_a_queue_inherits_safer_values():
+def test_a_queue_inherits_safer_values_and_keeps_its_retention():
     bench = cluster()
     bench.do(AlterSettings(set_values={"log.retention.ms": "-1", "min.insync.replicas": "3"}))
     queue = create(bench, "t", {"queue.group": "g"})
     assert (queue.retention_ms, queue.min_insync_replicas) == (None, 3)
+    bench.do(AlterSettings(set_values=HARSH))
+    assert (settings(bench).retention_ms, settings(bench).min_insync_replicas) == (None, 2)
 
 
 @pytest.mark.parametrize("key", ["restore.id", "standby.source"])
