@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from enum import StrEnum
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -16,7 +16,6 @@ from logcluster.cli.amqp.values import Arguments, IfExists, Transient, VirtualHo
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, note, require_yes
-from logcluster.client.client import Client
 from logcluster.model.errors import ExchangeNotFound, LogClusterError
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
@@ -28,6 +27,9 @@ from logcluster.model.routing.holding import (
     holding_topic,
 )
 from logcluster.runtime.window import for_each
+
+if TYPE_CHECKING:
+    from logcluster.client.client import Client
 
 group = new_group("Manage exchanges.")
 Name = Annotated[str, typer.Argument(metavar="EXCHANGE", help="Name of the exchange.")]
@@ -80,7 +82,7 @@ async def declare(
 
 @command(group, "ls", example="logcluster amqp exchange ls")
 async def list_exchanges(settings: Settings, virtual_host: VirtualHostFilter = None) -> None:
-    """List the exchanges, except the predeclared ones, with their delayed messages."""
+    """List the declared exchanges, with their delayed messages."""
     async with client_within(settings) as client:
         listing = await values.read(client, virtual_host, with_bindings=False)
         exchanges = sorted(listing.exchanges, key=lambda exchange: (exchange.virtual_host, exchange.name))

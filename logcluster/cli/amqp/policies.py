@@ -22,7 +22,7 @@ from logcluster.model.errors import NotFound
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Definitions, Exchange, NamedQueue, Policy
 from logcluster.model.routing.table_json import table_from_json, table_to_plain
 
-group = new_group("Change the limits and dead-lettering of queues without changing their clients.")
+group = new_group("Change the limits and dead-lettering of existing queues.")
 Name = Annotated[str, typer.Argument(metavar="POLICY", help="Name of the policy.")]
 Operator = Annotated[bool, typer.Option("--operator", help="An operator policy, which caps the limits of the others.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the queues and exchanges that would change.")]

@@ -225,7 +225,7 @@ def test_an_empty_queue_is_not_replaced_while_its_senders_are_unknown(stores, mo
         return ConnectionListing(connections=(), unreachable={7: "timed out"} if obstacle == "broker 7" else {})
 
     async def target(_world, client):
-        async def definitions(_):
+        async def definitions(_, **_options):
             return present
 
         routing = client.admin.routing
