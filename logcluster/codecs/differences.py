@@ -19,10 +19,7 @@ from logcluster.codecs.forms import plain_class, pydantic_fields
 
 _SEQUENCES: Final = (list, tuple, deque)
 _ROUNDED: Final = (float, datetime.datetime, datetime.time)
-_HINT: Final = "serializers must lose nothing, and validators and `__post_init__` must keep their own results"
-_NAIVE_HINT: Final = (
-    "give it a time zone, or declare it as pydantic's `NaiveDatetime` or `Annotated[datetime, msgspec.Meta(tz=False)]`"
-)
+_HINT: Final = "validators and `__post_init__` must keep their own results"
 
 
 def check_equal(sent: Any, read: Any, path: tuple[object, ...] = (), *, may_round: bool = False) -> None:
@@ -74,7 +71,7 @@ def _difference(sent: Any, read: Any) -> str:
     """The remedy for two unequal values without parts; empty if they count as the same."""
     if isinstance(sent, datetime.datetime) and isinstance(read, datetime.datetime):
         if (sent.tzinfo is None) != (read.tzinfo is None):
-            return _NAIVE_HINT if sent.tzinfo is None else _HINT
+            return "" if sent.timestamp() == read.timestamp() else _HINT  # Avro stores a naive time as local
         # A time in the repeated hour of a clock change never equals one of another zone.
         return f"an offset must be whole minutes, {_HINT}" if sent - read else ""
     if isinstance(sent, msgspec.Raw) or (isinstance(sent, Enum) and sent.value is read):

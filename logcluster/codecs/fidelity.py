@@ -10,7 +10,8 @@ import dataclasses
 import datetime
 import inspect
 from collections import deque
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
+from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache
@@ -43,14 +44,27 @@ class Shape:
         self.classes = {cls for member in self._members for cls in _classes_of(member)}
         self._records = tuple(cls for cls in self.classes if _is_record(cls))
 
-    def check(self, sent: object, read: object, *, may_round: bool = False) -> None:
-        """Raise `ValueError` if `read`, which was decoded from the encoding of `sent`, is something else."""
+    def check(
+        self, sent: object, read: object, *, may_round: bool = False, serialize: Callable[[Any], object] | None = None
+    ) -> None:
+        """Raise `ValueError` if `read`, which was decoded from the encoding of `sent`, is something else.
+
+        Args:
+            serialize: applies the application's own serializers, which may shorten a value on purpose.
+        """
         try:
             self._compare(sent, read)
         except _ChangeError as change:
             place = f"`{'.'.join(map(str, reversed(change.path)))}`" if change.path else "the value"
             raise ValueError(f"{place} {change.reason}") from None
-        check_equal(sent, read, may_round=may_round)
+        try:
+            check_equal(sent, read, may_round=may_round)
+        except ValueError:
+            if serialize is not None:
+                with suppress(ValueError):
+                    check_equal(serialize(sent), serialize(read), may_round=may_round)
+                    return
+            raise
 
     def _compare(self, sent: Any, read: Any) -> None:
         kind: Any = type(sent)

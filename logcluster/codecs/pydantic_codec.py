@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from pydantic import TypeAdapter, ValidationError
@@ -10,7 +11,14 @@ from pydantic import TypeAdapter, ValidationError
 from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import type_name
 from logcluster.codecs.numbers import NULL, non_finite_in
-from logcluster.codecs.pydantic_schemas import MASK, check_readable, masked_fields, reading_validator, secrets_in
+from logcluster.codecs.pydantic_schemas import (
+    MASK,
+    check_readable,
+    has_serializers,
+    masked_fields,
+    reading_validator,
+    secrets_in,
+)
 from logcluster.model.errors import InvalidConfig
 
 _BYTES_HINT: Final = (
@@ -41,6 +49,11 @@ class PydanticCodec:
                 f"`{name}` in {type_name(form)} is a secret, which pydantic would write as asterisks", hint=_SECRET_HINT
             )
         check_readable(self._adapter.core_schema, type_name(form), is_json=True)
+        self._serialize = (
+            partial(self._adapter.dump_python, mode="json", round_trip=True, warnings=False)
+            if has_serializers(self._adapter.core_schema)
+            else None
+        )
         self._check = check
         self._shape = Shape(form)
         self.decode: Callable[[bytes], Any] = reading_validator(self._adapter).validate_json
@@ -65,7 +78,7 @@ class PydanticCodec:
             kept = non_finite_in(self._plain(read))  # a model may have its own form for them
             if len(kept) < len(sent):
                 raise next((number for number in sent if number not in kept), sent[0]).error()
-        self._shape.check(value, read)
+        self._shape.check(value, read, serialize=self._serialize)
         return data
 
     def _plain(self, value: Any) -> object:

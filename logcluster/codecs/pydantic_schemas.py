@@ -77,6 +77,15 @@ def masked_fields(node: Any, name: str = "the value") -> Iterator[str]:
                 yield from masked_fields(child, child_name)
 
 
+def has_serializers(node: Any) -> bool:
+    """Whether a function converts any part of a core schema when it is written."""
+    if type(node) in (list, tuple):
+        return any(map(has_serializers, node))
+    if not isinstance(node, dict):
+        return False
+    return (_is_schema(node) and "serialization" in node) or any(has_serializers(one) for _, one in _children(node))
+
+
 def check_readable(schema: Any, name: str, *, is_json: bool) -> None:
     """Raise `InvalidConfig` if a part of a core schema can never be read from what is written for it."""
     for node, config in plain_nodes(schema, {}):

@@ -119,7 +119,7 @@ class Avro(TextSchemaCodec[Item]):
         except (ValueError, ArithmeticError) as error:
             raise ValueError(f"the value could not be read back: {error}") from None
         if self._build is not None:
-            self._shape.check(value, read, may_round=self._has_class_and_text)
+            self._shape.check(value, read, may_round=self._has_class_and_text, serialize=self._to_plain)
         return payload
 
     async def _reader(self, registry: SchemaRegistry, writer: Schema) -> Reader:

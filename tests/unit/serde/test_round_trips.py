@@ -31,11 +31,13 @@ RELEASED = json.loads(Path(__file__).with_name("written_by_0_13_0.json").read_te
 """A digest of the schema, and the payload, of each example that this release read back."""
 BEYOND_LIMITS = {
     **dict.fromkeys(["large int", "large decimal", "precise decimal", "padded decimal"], (Avro,)),
-    **dict.fromkeys(["naive", "aware time", "extras", "excluded invalid"], (Avro,)),
+    **dict.fromkeys(["aware time", "extras", "excluded invalid"], (Avro,)),
     **dict.fromkeys(["nan", "binary", "odd offset", "optional keys", "mixed keys", "not in checked init"], JSON),
     **dict.fromkeys(["flags", "infinity", "base64", "skipped none"], (JsonSchema,)),
-    **dict.fromkeys(["lossy serializer", "growing validator", "growing", "overwritten"], ALL),
+    **dict.fromkeys(["growing validator", "growing", "overwritten"], ALL),
 }
+CONVERTED = {"naive": (Avro,), "lossy serializer": ALL}
+"""Conversions that the manual describes or the application has asked for. Released programs rely on them."""
 SUPPORTED = [
     *["computed", "excluded factory", "excluded secret", "serializer", "untyped serializer", "seconds serializer"],
     *["json field", "only naive", "only aware", "meta naive", "omit time", "dataclass field", "inner computed in data"],
@@ -67,7 +69,7 @@ def exact(value):
     return type(value), value if value == value and type(value).__hash__ else repr(value)
 
 
-def outcome(codec_of, value, limited):
+def outcome(codec_of, value, limited, converting=()):
     try:
         codec = codec_of(type(value))
     except InvalidConfig:
@@ -78,6 +80,9 @@ def outcome(codec_of, value, limited):
         if codec_of not in limited:
             raise
         return "value refused"
+    if codec_of in converting:
+        assert write(codec, read(codec, payload)) == payload
+        return "converted"
     assert exact(read(codec, payload)) == exact(value)
     return "equal"
 
@@ -87,7 +92,7 @@ def test_each_feature_alone(codec_of):
     for name, value in EXAMPLES.items():
         try:
             limited = BEYOND_LIMITS.get(name) or BEYOND_LIMITS.get(name.partition(" in ")[0], ())
-            found = outcome(codec_of, value, limited)
+            found = outcome(codec_of, value, limited, CONVERTED.get(name.partition(" in ")[0], ()))
             # The plain codec writes the payloads of JsonSchema.
             released = RELEASED.get(f"{'Avro' if codec_of is Avro else 'JsonSchema'}: {name}")
             if codec_of is JsonSchema and msgspec.__version__.startswith("0.22."):
@@ -150,7 +155,6 @@ SCALARS = [
     Case(Decimal, st.decimals(-(10**15), 10**15, places=9)),
     Case(Decimal, st.decimals(allow_nan=False, allow_infinity=False), {Avro}),
     Case(dt.datetime, AWARE),
-    Case(dt.datetime, st.datetimes(), {Avro}),
     Case(dt.time, st.times()),
     Case(dt.time, st.times(timezones=ZONES), {Avro}),
     Case(Literal["a", 2], st.sampled_from(["a", 2])),
