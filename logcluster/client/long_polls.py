@@ -31,6 +31,7 @@ async def long_poll(
     due_ms = wait_ms + grace_ms
     if context.connections.transport == "lane" or not is_leader:
         return await call_patiently(method, request, timeout_ms=due_ms, silence_ms_max=SILENCE_MS + grace_ms)
+    timer: asyncio.TimerHandle
 
     def look_for_leader() -> None:
         nonlocal timer

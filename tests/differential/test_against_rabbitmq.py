@@ -46,7 +46,7 @@ def servers(tmp_path_factory):
         wait_for_port(process, ports[1])
         yield [
             Server(urlsplit(url).port, f"http://127.0.0.1:{port}/api")
-            for url, port in zip((urls[0], cluster.amqp_url), ports, strict=True)
+            for url, port in zip((urls[0], cluster.amqp_urls[0]), ports, strict=True)
         ]
 
 
