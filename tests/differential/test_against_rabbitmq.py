@@ -24,7 +24,12 @@ from bench.compare import installs
 from bench.rabbitmq_cluster import free_ports, rabbitmq, running, wait_for_port
 from logcluster.testing import Cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(1_800)]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.cluster,
+    pytest.mark.timeout(1_800),
+    pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated"),
+]
 
 MANUAL = Path(__file__).parents[2] / "docs/reference/amqp-compatibility.md"
 
