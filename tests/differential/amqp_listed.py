@@ -20,9 +20,9 @@ def _fill(pair, kind, arguments, *messages):
         pair.publish("", "q", **properties)
 
 
-def _reject(pair, count=1, *, requeue=False):
-    tags = [pair.call("basic_get", queue="q")["delivery_tag"] for _ in range(count)]
-    pair.call("basic_nack", delivery_tag=tags[-1], multiple=True, requeue=requeue)
+def _reject(pair, *, requeue=False):
+    tag = pair.call("basic_get", queue="q")["delivery_tag"]
+    pair.call("basic_nack", delivery_tag=tag, multiple=True, requeue=requeue)
     pair.settle(("q", "dead"))
     pair.call("basic_get", queue="dead")
 
@@ -61,10 +61,20 @@ def copy_of_dead_letter(pair):
     _reject(pair)
 
 
-@listed("`basic.nack` with `multiple`", "body: RabbitMQ b'003', logcluster b'002'")
+@listed("One `basic.nack` for several consumers", "body: RabbitMQ b'003', logcluster b'002'")
 def order_of_rejections(pair):
     _fill(pair, "classic", TO_DEAD, {}, {})
-    _reject(pair, 2)
+    pair.call("basic_qos", prefetch_count=1)
+    pair.call("basic_consume", queue="q", consumer_tag="c")
+    pair.settle(("q",))
+    _reject(pair)
+
+
+@listed("A policy sets a length limit together with `reject-publish`", "message_count: RabbitMQ 1, logcluster 2")
+def new_limit(pair):
+    _fill(pair, "classic", {}, {}, {})
+    pair.set_policy("p", {"pattern": "q", "definition": {"max-length": 1, "overflow": "reject-publish"}})
+    pair.settle(("q",))
 
 
 @listed("A requeue into a full queue", "dead/message_count: RabbitMQ 1, logcluster 0")

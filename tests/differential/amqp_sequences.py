@@ -156,7 +156,7 @@ def deliveries(pair, rng):
     retry = {"x-message-ttl": 0} | _dead_letters_to("dead" if kind == "quorum" else rng.choice(("work", "dead")))
     declare(pair, "retry", rng.choice(others), retry)
     declare(pair, "dead", rng.choice(others))
-    unacknowledged, consumers, is_empty = [], {}, True
+    unacknowledged, consumers, is_empty, has_consumed = [], {}, True, False
     for step in range(40):
         may_expire = arguments.get("x-message-ttl") == pair.short_ms
         match rng.randrange(16):
@@ -168,14 +168,14 @@ def deliveries(pair, rng):
                 method, options = rng.choice((("ack", {}), ("nack", {"requeue": True}), ("nack", {"requeue": False})))
                 if consumers and is_limited and kind != "quorum" and options:
                     options = {"requeue": False}
-                multiple &= method == "ack"
+                multiple &= method == "ack" or not has_consumed
                 pair.call(f"basic_{method}", delivery_tag=tag, multiple=multiple, **options)
                 unacknowledged = [one for one in unacknowledged if one > tag or (one < tag and not multiple)]
             case 8 if len(consumers) < 2:
                 name, auto_ack = f"c{step}", rng.random() < 0.2
                 if not consumers:
                     pair.call("basic_qos", prefetch_count=rng.randrange(3))
-                consumers[name] = auto_ack
+                consumers[name], has_consumed = auto_ack, True
                 priority = {"x-priority": rng.choice((step, -step))}
                 pair.call("basic_consume", queue="work", consumer_tag=name, auto_ack=auto_ack, arguments=priority)
             case 9 if consumers:
@@ -208,7 +208,7 @@ def policies(pair, rng):
         pair.call("queue_bind", exchange=name, queue=name)
     pair.call("exchange_declare", exchange="work", arguments=some(rng, {"alternate-exchange": ("other",)}))
     keys = {"max-length": (1, 2, 4), "max-length-bytes": (7,), "dead-letter-exchange": queues[1:]}
-    keys |= {} if kind == "quorum" else {"overflow": OVERFLOWS}
+    keys |= {"overflow": OVERFLOWS} if kind != "quorum" and rng.random() < 0.5 else {}
     arguments = {f"x-{key}": value for key, value in some(rng, keys, 0.2).items()}
     declare(pair, "work", kind, arguments)
     for step in range(40):
@@ -222,6 +222,8 @@ def policies(pair, rng):
                     "priority": rng.choice((step, -step)),
                     "definition": {"alternate-exchange": "dead"} if apply_to == "exchanges" else definition,
                 }
+                if "overflow" in keys:
+                    take_all(pair, "work")
                 pair.set_policy(rng.choice("ab"), policy if rng.random() < 0.8 else None)
             case 2:
                 if tag := pair.call("basic_get", queue="work").get("delivery_tag"):

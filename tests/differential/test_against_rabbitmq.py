@@ -55,6 +55,11 @@ def servers(tmp_path_factory):
         ]
 
 
+@pytest.fixture(autouse=True)
+def quiet_client(caplog):
+    caplog.set_level("ERROR", "pika")
+
+
 def _difference(servers, sequence):
     """Expiry and dead letters are asynchronous, so a difference counts only if a slower run also has one."""
     for slowness in (1, 3):
