@@ -80,13 +80,13 @@ class FakeSession:
         self._pending = {outcome: was for outcome, was in self._pending.items() if not outcome.done()}
         is_exactly_once = publication.qos == 2
         self._expect(not self._is_subscribing, "publish during subscribe")
-        self._expect(all(was == is_exactly_once for was in self._pending.values()), "QoS 2 mixed with a lower QoS")
         check_name(publication.topic)
         if publication.topic == FORBIDDEN:
             raise MqttError(Reason.NOT_AUTHORIZED, "it is forbidden")
         self.published.append(publication)
         outcome = self._owner.outcome(publication.topic)
-        self._pending[outcome] = is_exactly_once
+        was_exactly_once = self._pending.setdefault(outcome, is_exactly_once)  # each topic has its own outcome
+        self._expect(was_exactly_once == is_exactly_once, "QoS 2 mixed with a lower QoS on one topic")
         return outcome
 
     def report_limit(self, limit: str) -> None:

@@ -34,6 +34,7 @@ HELD_BYTES_MAX: Final = 64 * KIB
 HELD_OVERHEAD_BYTES: Final = 48
 ALIAS_OVERHEAD_BYTES: Final = 72
 RUNS_MAX: Final = 1_024
+TRACKED_TOPICS_MAX: Final = 1_024
 TAKE_BYTES: Final = 16 * KIB
 OUTPUT_BYTES_MAX: Final = 64 * KIB
 """Of deliveries in one turn. The last one may exceed it."""
@@ -88,8 +89,8 @@ class Conversation:
 
     __slots__ = (
         "_aliases", "_caller", "_context", "_expiry_s", "_held_bytes", "_host", "_is_acking", "_is_exactly_once",
-        "_is_subscribing", "_link", "_parking", "_publishes_will", "_session", "_terms", "_timer", "_unacknowledged",
-        "_waiting", "has_outgoing", "held", "is_listening", "is_paused", "runs",
+        "_is_subscribing", "_link", "_parking", "_publishes_will", "_session", "_terms", "_timer", "_topics",
+        "_unacknowledged", "_waiting", "has_outgoing", "held", "is_listening", "is_paused", "runs",
     )  # fmt: skip
 
     def __init__(
@@ -107,6 +108,8 @@ class Conversation:
         self.is_paused = self._is_exactly_once = self._is_subscribing = False
         self._held_bytes = self._unacknowledged = 0
         self._aliases: dict[int, bytes] | None = None
+        self._topics: dict[int, bool] | None = None
+        """Once the client mixes QoS levels: the hashes of the topics since `runs` was empty, and which used QoS 2."""
         self._timer: asyncio.TimerHandle | None = None
         self._parking: Parking | None = None
         self._waiting: object = None
@@ -219,11 +222,7 @@ class Conversation:
 
     def _publish(self, first: int, data: bytes, start: int, end: int) -> int:
         is_exactly_once, runs, terms = first & 4 != 0, self.runs, self._terms
-        if runs and (
-            is_exactly_once is not self._is_exactly_once
-            or self._unacknowledged >= terms.receive_max
-            or len(runs) >= RUNS_MAX
-        ):
+        if runs and (self._unacknowledged >= terms.receive_max or len(runs) >= RUNS_MAX):
             return 0
         if self._timer is not None:
             return 0
@@ -233,7 +232,9 @@ class Conversation:
         publication, packet_id, alias = decode_publication(first, data, start, end, terms.version)
         if alias:
             publication = self._with_alias(publication, alias)
-        self._is_exactly_once = is_exactly_once
+        is_mixed = self._topics is not None or is_exactly_once is not self._is_exactly_once
+        if is_mixed and not self._keeps_order(publication.topic, is_exactly_once=is_exactly_once):
+            return 0
         self._context.totals.published += 1
         try:
             outcome = self._session.publish(publication, packet_id)
@@ -250,6 +251,17 @@ class Conversation:
                 run.qos0_count += 1
         cost = PUBLISH_COST + (end - start >> 8)
         return cost if publication.properties is None else cost + PUBLISH_COST * (1 + len(publication.properties.user))
+
+    def _keeps_order(self, topic: bytes, *, is_exactly_once: bool) -> bool:
+        """QoS 2 takes another way to the log, so a topic changes ways only after the earlier outcomes."""
+        if (topics := self._topics) is None:
+            if self.runs:
+                return False
+            topics = self._topics = {}
+        if len(topics) >= TRACKED_TOPICS_MAX or topics.setdefault(hash(topic), is_exactly_once) is not is_exactly_once:
+            return False
+        self._is_exactly_once = is_exactly_once
+        return True
 
     def _end_delay(self) -> None:
         self._timer = None
@@ -333,6 +345,8 @@ class Conversation:
             elif self._is_acking and not self._session.is_cut_off:
                 self._link.out += run.acks
                 self._context.totals.acknowledged += len(run.acks) - run.release_count
+        if not runs:
+            self._topics = None
         return cost
 
     def _on_failure(self, run: _Run, cause: LogClusterError | MqttError) -> None:

@@ -37,7 +37,7 @@ class ClientSession(Protocol):
     """The session of one connection. It applies ACLs and quotas. `close` must be called exactly once.
 
     To keep a client's operations in order, the listener waits for all earlier outcomes before it calls `subscribe`,
-    `unsubscribe` or `close`, and whenever it changes between QoS 2 and a lower QoS. It publishes nothing until
+    `unsubscribe` or `close`, and before a topic changes between QoS 2 and a lower QoS. It publishes nothing until
     `subscribe` or `unsubscribe` has returned.
 
     Attributes:

@@ -75,6 +75,20 @@ async def test_an_outcome_has_one_callback_for_all_its_messages_and_connections(
     assert len(rig.sessions.outcomes[b"a"]._callbacks) == 1
 
 
+async def test_qos_levels_mix_without_waiting_except_on_one_topic(rig: Rig) -> None:
+    wire, session = await rig.open()
+    mixed = [message(number, b"%d" % number, 2 - number % 2) for number in range(1, 31)]
+    await wire.send(*mixed, message(31, b"2", 1))
+    rig.sessions.finish()
+    assert brief(await wire.send()) == [(p.PUBACK, 1, 0)]
+    assert len(session.published) == 30
+    rig.sessions.finish(b"3")
+    assert not await wire.send()
+    rig.sessions.finish()
+    assert [ack.packet_id for ack in await wire.send()] == list(range(2, 31))
+    assert len(session.published) == 31
+
+
 async def test_a_change_of_qos_or_of_subscriptions_waits_for_earlier_outcomes(rig: Rig) -> None:
     wire, session = await rig.open()
     subscribe, unsubscribe = p.Subscribe(3, (Subscription(b"a", 1),)), p.Unsubscribe(5, (b"a",))
