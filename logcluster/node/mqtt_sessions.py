@@ -7,6 +7,7 @@ from typing import Final
 
 from logcluster.api.mqtt_shard_service import MqttShardServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
+from logcluster.broker.mqtt.bridges import Reconciliation
 from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.feed import Feed
 from logcluster.broker.mqtt.following import LogAccess
@@ -92,6 +93,7 @@ class MqttSessions(Component):
             quotas=context.quotas,
             storage=context.storage_quotas,
             retained=RetainedUsage(environment, self.host.retained, self._scope),
+            reconcile=partial(Reconciliation, access, self.host.retained),
             scope=self._scope,
         )
         topics.watch(self.requests.on_topics_changed)

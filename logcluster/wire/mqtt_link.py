@@ -114,6 +114,12 @@ class UseProducer(_Item, tag=11):
     producer: Identity
 
 
+class FindChanges(_Item, tag=12):
+    """List the topics of the retained messages in the inbox, as digests in `codes`. It needs `MQTT_BRIDGES_LEVEL`."""
+
+    number: int
+
+
 class Response(_Item, tag=1):
     """The result of an operation, which failed if `reason` is not 0.
 
@@ -142,7 +148,9 @@ class End(_Item, tag=3):
     message: str
 
 
-SessionRequest: TypeAlias = Connect | Disconnect | Publish | Release | Subscribe | Unsubscribe | Join | UseProducer
+SessionRequest: TypeAlias = (
+    Connect | Disconnect | Publish | Release | Subscribe | Unsubscribe | Join | UseProducer | FindChanges
+)
 Operation: TypeAlias = SessionRequest | Resume | Leave | Settle
 Event: TypeAlias = Response | Deliver | End
 

@@ -29,7 +29,7 @@ def mosquitto(*lines: str) -> Iterator[int]:
                     time.sleep(0.05)
                 yield port
             finally:
-                process.kill()
+                process.terminate()
 
 
 def _is_listening(port: int) -> bool:

@@ -26,7 +26,7 @@ from logcluster.core.mqtt.messages import is_expired, make_entry, read_record
 from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import RetainedRecord
-from logcluster.core.mqtt.requests import Subscription
+from logcluster.core.mqtt.requests import SEND_ONLY, Subscription
 from logcluster.core.mqtt.retained import Found, Query, RecentChanges, retained_in
 from logcluster.core.mqtt.session import Session
 from logcluster.core.mqtt.sessions import Sessions
@@ -179,8 +179,10 @@ class Dispatching:
         """Return whether the request has ended."""
         if (session := start.session()) is None:
             return True
-        if not start.codes:
+        if not start.codes and start.subscribes:
             start.admit(session, self._sessions.admit(session, start.subscriptions))
+        elif not start.codes:
+            start.codes = [one.qos for one in start.subscriptions]
         for index, topic in list(start.unsent.items()):
             page = found.get((start.subscriptions[index].topic_filter, topic))
             if page is None or start.sent_bytes >= sent_bytes_max:
@@ -193,7 +195,7 @@ class Dispatching:
             self._dispatcher.end_step()
             return False
         for subscription, code in zip(start.subscriptions, start.codes, strict=True):
-            if code != Reason.QUOTA_EXCEEDED:
+            if code != Reason.QUOTA_EXCEEDED and subscription.retain_handling != SEND_ONLY:
                 self._sessions.subscribe(session, subscription)
         self._dispatcher.save_step()
         start.done(session, start.codes)

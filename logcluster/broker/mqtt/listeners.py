@@ -12,11 +12,13 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
+from logcluster.broker.mqtt.bridges import unreceived_changes
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.shares import Shares
 from logcluster.core.metadata.feature_levels import MQTT_ROLLBACK_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.mqtt.inbox import Inbox
 from logcluster.core.mqtt.readers import Delivery, Reader
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import Owner, SessionRecord
@@ -172,7 +174,9 @@ class Listeners:
                 self.shard.wake_starved(1)
 
     def _request(
-        self, link: ListenerLink, request: wire.Publish | wire.Release | wire.Subscribe | wire.Unsubscribe
+        self,
+        link: ListenerLink,
+        request: wire.Publish | wire.Release | wire.Subscribe | wire.Unsubscribe | wire.FindChanges,
     ) -> None:
         sessions, respond = self._sessions, partial(link.respond, request)
         if (session := self._session_of(link, request.handle)) is None:
@@ -192,6 +196,13 @@ class Listeners:
             removed = [sessions.unsubscribe(session, topic_filter) for topic_filter in request.topic_filters]
             codes = [Reason.SUCCESS if is_removed else Reason.NO_SUBSCRIPTION_EXISTED for is_removed in removed]
             self._journal.after(partial(respond, None, codes))
+        elif isinstance(request, wire.FindChanges):
+            if session.inbox is None or not session.inbox.count:
+                respond(None)
+                return
+            sessions.save(session, session.record)  # the store has the inbox once it has this
+            self._journal.when_stored(partial(self.shard.spawn, self._find_changes, link, request, session.inbox))
+            self._journal.end()
         elif request.number == session.record.last_request:  # its retained messages must not be sent twice
             codes_before = [
                 one.qos if one.topic_filter in session.subscriptions else Reason.QUOTA_EXCEEDED
@@ -209,6 +220,9 @@ class Listeners:
                     respond,
                 )
             )
+
+    async def _find_changes(self, link: ListenerLink, request: wire.FindChanges, inbox: Inbox) -> None:
+        link.respond(request, None, await unreceived_changes(self.shard.writer, inbox))
 
     def _subscribed(self, link: ListenerLink, request: wire.Subscribe, session: Session, codes: list[int]) -> None:
         self._sessions.save(session, session.record._replace(last_request=request.number))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
 from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.metadata.pauses import late_request
+from logcluster.broker.mqtt.bridges import Reconciliation
 from logcluster.broker.mqtt.connection import SessionAttachment
 from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.links import Links
@@ -22,13 +23,14 @@ from logcluster.broker.relay.publishing import Publisher
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
+from logcluster.core.metadata.feature_levels import MQTT_BRIDGES_LEVEL
 from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.core.mqtt.budgets import SUBSCRIPTION_BYTES, check_room, message_bytes
 from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Publication, entry_topic, record_headers
 from logcluster.core.mqtt.outgoing import Window
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.core.mqtt.records import LogMessage
-from logcluster.core.mqtt.requests import SessionRequest, Subscription, belongs_to
+from logcluster.core.mqtt.requests import SEND_ON_SUBSCRIBE, SEND_TO_BRIDGE, SessionRequest, Subscription, belongs_to
 from logcluster.core.mqtt.session import SHARE_ID_PREFIX
 from logcluster.core.mqtt.topics import is_bridge_state, split_share
 from logcluster.model.caller import Caller
@@ -68,6 +70,7 @@ class MqttRequests:
     quotas: Quotas
     storage: StorageQuotas
     retained: RetainedUsage
+    reconcile: Callable[[SessionAttachment], Reconciliation]
     scope: TaskScope
 
     async def connect(self, caller: Caller, request: SessionRequest, receiver: Receiver) -> MqttSession:
@@ -107,7 +110,9 @@ class MqttRequests:
                 raise MqttError(Reason.SERVER_UNAVAILABLE, error.message) from error
             raise
         attachment.receiver = receiver
-        return MqttSession(self, caller, attachment, is_present=is_present, expiry_s=request.expiry_s)
+        is_bridge = request.is_bridge and self.environment.metadata.image.feature_level >= MQTT_BRIDGES_LEVEL
+        kind = BridgeSession if is_bridge and not self.scope.is_closed else MqttSession
+        return kind(self, caller, attachment, is_present=is_present, expiry_s=request.expiry_s)
 
     def _will(self, caller: Caller, publication: Publication) -> LogMessage | None:
         topic = publication.topic
@@ -405,3 +410,103 @@ class MqttSession:
         if expiry_s is not None:
             expiry_s = min(expiry_s, self._requests.environment.settings().session_expiry_s_max)
         self._attachment.close(publishes_will=publishes_will, expiry_s=expiry_s, is_outage=is_outage)
+
+
+class BridgeSession(MqttSession):
+    """The session of a bridge, which begins with a `Reconciliation`."""
+
+    __slots__ = ("_has_published", "_holds_deliveries", "_is_subscribing", "_outcomes", "_reconciliation")
+
+    def __init__(
+        self, requests: MqttRequests, caller: Caller, attachment: SessionAttachment, *, is_present: bool, expiry_s: int
+    ) -> None:
+        super().__init__(requests, caller, attachment, is_present=is_present, expiry_s=expiry_s)
+        reconciliation = requests.reconcile(attachment)
+        self._reconciliation: Reconciliation | None = reconciliation
+        self._holds_deliveries = is_present  # the inbox must keep its changes until they have been read
+        self._has_published = self._is_subscribing = False
+        self._outcomes: list[Outcome] = []
+        requests.scope.spawn(self._reconcile(reconciliation), name="bridge")
+
+    async def _reconcile(self, reconciliation: Reconciliation) -> None:
+        try:
+            await reconciliation.wait_for_end(self._is_held_up)
+            self._reconciliation, self._outcomes = None, []
+            self._resume_deliveries()
+            await reconciliation.send_missing()
+        except MqttError as error:
+            self._attachment.on_end(error)
+        finally:
+            reconciliation.close()
+
+    def _is_held_up(self) -> bool:
+        """Whether the cluster may have kept the bridge from publishing since the last call."""
+        has_published, self._has_published = self._has_published, False
+        self._outcomes = [outcome for outcome in self._outcomes if not outcome.done()]
+        is_waiting = self._outcomes or self.publish_delay_ms() or self.publish_delay_ms(is_exactly_once=True)
+        return self._is_subscribing or (bool(is_waiting) and not has_published)
+
+    def _resume_deliveries(self) -> None:
+        self._holds_deliveries = False
+        self._attachment.notify()
+
+    def _watched(self, outcome: Outcome) -> Outcome:
+        if self._reconciliation is not None and outcome not in self._outcomes[-1:]:
+            self._outcomes.append(outcome)
+        return outcome
+
+    def publish(self, publication: Publication, packet_id: int) -> Outcome:
+        if self._reconciliation is None:
+            return super().publish(publication, packet_id)
+        self._has_published = True
+        if (judged := self._reconciliation.replay.judge(publication, packet_id)) is not None:
+            return self._watched(super().publish(judged, packet_id))
+        self._requests.authorize(self._caller, publication._replace(retain=False))
+        outcome: Outcome = asyncio.get_running_loop().create_future()
+        outcome.set_result(None)
+        return outcome
+
+    def release(self, packet_id: int) -> Outcome:
+        return self._watched(super().release(packet_id))
+
+    def _is_bridged(self, topic_filter: bytes) -> bool:
+        try:
+            return not self._authorize_filter(topic_filter)
+        except (MqttError, LogClusterError):
+            return False
+
+    async def _subscribe(self, subscriptions: Sequence[Subscription]) -> list[int | MqttError]:
+        if (reconciliation := self._reconciliation) is None:
+            return await super()._subscribe(subscriptions)
+        self._is_subscribing, marked = True, list(subscriptions)
+        for index, one in enumerate(subscriptions):
+            has_options = one.no_local and one.retain_as_published and one.retain_handling == SEND_ON_SUBSCRIBE
+            if has_options and self._is_bridged(one.topic_filter):
+                await reconciliation.read_values(one.topic_filter)
+                marked[index] = one._replace(retain_handling=SEND_TO_BRIDGE)
+        results = await super()._subscribe(marked)
+        if self.is_present:
+            granted = (one for one, result in zip(marked, results, strict=True) if isinstance(result, int))
+            await reconciliation.read_changes([one for one in granted if one.retain_handling == SEND_TO_BRIDGE])
+        self._is_subscribing = False
+        self._resume_deliveries()
+        return results
+
+    async def _unsubscribe(self, topic_filters: Sequence[bytes]) -> list[int]:
+        """mosquitto unsubscribes from the filters that it only publishes."""
+        self._is_subscribing = True
+        if (reconciliation := self._reconciliation) is not None:
+            for topic_filter in filter(self._is_bridged, topic_filters):
+                reconciliation.forget(topic_filter)
+                await reconciliation.read_values(topic_filter)
+        codes = await super()._unsubscribe(topic_filters)
+        self._is_subscribing = False
+        return codes
+
+    def take(self, size_bytes_max: int) -> list[Outgoing]:
+        if self._holds_deliveries and not self.delivers_early:
+            return []
+        packets = super().take(size_bytes_max)
+        if self._reconciliation is not None and self.is_present:
+            self._reconciliation.note_deliveries(packets)
+        return packets

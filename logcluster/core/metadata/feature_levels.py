@@ -88,6 +88,8 @@ ACCESS_KEYS_LEVEL: Final = 3
 """From here on a user may have access keys; older nodes would drop them."""
 MQTT_ACLS_LEVEL: Final = 3
 """From here on an ACL may be about MQTT topics; older nodes cannot read its resource type."""
+MQTT_BRIDGES_LEVEL: Final = 4
+"""From here on a bridge's subscriptions are marked, and shards list its changes; older brokers know neither."""
 MQTT_FENCING_LEVEL: Final = 4
 """From here on a session shard stores the producer epoch of each connection; older brokers cannot read that."""
 MQTT_MAPS_LEVEL: Final = 4

@@ -108,6 +108,7 @@ class Dispatcher:
             qos = min(qos, message.qos)
             if identifiers or (keeps_retain and message.retain):
                 retain = keeps_retain and message.retain
+                qos = qos or _least_qos(target, retain=retain)
                 entry = make_entry(message.body, qos, retain=retain, subscription_ids=identifiers)
             else:
                 entry = plain[qos] = plain[qos] or make_entry(message.body, qos, retain=False)
@@ -132,6 +133,7 @@ class Dispatcher:
                     continue
                 _, qos, keeps_retain, identifiers, _ = merge(session, for_own_messages)
             qos, retain = min(qos, message.qos), keeps_retain and message.retain
+            qos = qos or _least_qos(target, retain=retain)
             if (entry := variants.get(options := (qos, retain, identifiers))) is None:
                 entry = variants[options] = make_entry(message.body, qos, retain=retain, subscription_ids=identifiers)
                 self._cost += min(len(entry), STEP_BYTES // VARIANTS_PER_STEP)
@@ -218,6 +220,11 @@ class Dispatcher:
                 inbox.save(payloads)
             if payloads is not None:
                 payloads.save()
+
+
+def _least_qos(target: Target, *, retain: bool) -> int:
+    """See `SEND_TO_BRIDGE`."""
+    return int(retain and target.for_own_messages is not None and target.session.is_bridge)
 
 
 def _send(direct: dict[Reader, list[Delivery]]) -> None:

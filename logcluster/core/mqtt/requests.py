@@ -12,6 +12,10 @@ NEVER_EXPIRES: Final = 2**32 - 1
 SEND_ON_SUBSCRIBE: Final = 0
 SEND_IF_NEW: Final = 1
 SEND_NEVER: Final = 2
+SEND_TO_BRIDGE: Final = 3
+"""Like `SEND_IF_NEW`, but later retained messages have at least QoS 1, so that they stay queued until received."""
+SEND_ONLY: Final = 4
+"""Sends the retained messages without subscribing. Clients can ask for neither of these two."""
 ASSIGNED_ID_PREFIX: Final = "auto-"
 _ASSIGNED_ID: Final = re.compile(ASSIGNED_ID_PREFIX + "[0-9a-f]{32}")
 
@@ -40,6 +44,7 @@ class SessionRequest(NamedTuple):
     expiry_s: int
     receive_max: int = 65_535
     will: Will | None = None
+    is_bridge: bool = False
 
 
 class Subscription(NamedTuple):

@@ -10,7 +10,7 @@ from logcluster.core.mqtt.forwarding import Staged
 from logcluster.core.mqtt.inbox import Inbox
 from logcluster.core.mqtt.readers import Reader
 from logcluster.core.mqtt.records import SessionRecord
-from logcluster.core.mqtt.requests import NEVER_EXPIRES, Subscription
+from logcluster.core.mqtt.requests import NEVER_EXPIRES, SEND_TO_BRIDGE, Subscription
 from logcluster.core.mqtt.topics import SHARE_PREFIX, split_share
 from logcluster.core.relay.outbox import Identity
 from logcluster.model.limits import MIB
@@ -60,6 +60,10 @@ class Session:
     @property
     def is_shared(self) -> bool:
         return self.record.client_id.startswith(SHARE_ID_PREFIX)
+
+    @property
+    def is_bridge(self) -> bool:
+        return any(one.retain_handling == SEND_TO_BRIDGE for one in self.subscriptions.values())
 
     def survives_for(self, duration_ms: int) -> bool:
         """Whether no subscription, and so no queued message, would be lost this long after the connection's end."""

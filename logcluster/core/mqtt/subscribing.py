@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from logcluster.core.mqtt.filter_tree import FilterTree
 from logcluster.core.mqtt.reasons import MqttError, Reason
-from logcluster.core.mqtt.requests import SEND_IF_NEW, SEND_NEVER, Subscription
+from logcluster.core.mqtt.requests import SEND_IF_NEW, SEND_NEVER, SEND_ONLY, SEND_TO_BRIDGE, Subscription
 from logcluster.core.mqtt.session import Session
 from logcluster.core.mqtt.topics import SHARE_PREFIX
 
@@ -42,13 +42,19 @@ class Start:
             if one.retain_handling != SEND_NEVER and not one.topic_filter.startswith(SHARE_PREFIX):
                 self.unsent[index] = b""
 
+    @property
+    def subscribes(self) -> bool:
+        return not any(one.retain_handling == SEND_ONLY for one in self.subscriptions)
+
     def admit(self, session: Session, codes: list[int]) -> None:
         """Take the reason codes, and decide which subscriptions get retained messages."""
         self.codes = codes
         earlier: set[bytes] = set()
         for index, one in enumerate(self.subscriptions):
             exists = one.topic_filter in session.subscriptions or one.topic_filter in earlier
-            if codes[index] == Reason.QUOTA_EXCEEDED or (exists and one.retain_handling == SEND_IF_NEW):
+            if codes[index] == Reason.QUOTA_EXCEEDED or (
+                exists and one.retain_handling in (SEND_IF_NEW, SEND_TO_BRIDGE)
+            ):
                 self.unsent.pop(index, None)
             earlier.add(one.topic_filter)
 

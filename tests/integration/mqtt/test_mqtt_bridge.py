@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import re
 import time
 import uuid
@@ -50,8 +51,9 @@ class Site:
         self.topic = self.name.encode()
         self.port, self._stack = port, stack
 
-    def mosquitto(self, protocol, qos, user="bridge"):
+    def mosquitto(self, protocol, qos, user="bridge", settings=()):
         return mosquitto(
+            *settings,
             "set_tcp_nodelay true",
             "connection logcluster",
             f"address 127.0.0.1:{self.port}",
@@ -151,3 +153,33 @@ def test_the_bridge_of_the_guide_continues_after_refused_messages(site, port, qo
         publisher.publish(site.topic, bytes(2 << 20), qos)
         publisher.publish(site.topic, b"next", qos)
         assert subscriber.message().payload == b"next"
+
+
+@pytest.mark.parametrize(("protocol", "qos"), [("mqttv311", 0), ("mqttv50", 2)])
+def test_each_side_keeps_the_retained_messages_that_it_changed_during_an_outage(site, port, tmp_path, protocol, qos):
+    settings = f"user {getpass.getuser()}", "persistence true", f"persistence_location {tmp_path}/"
+    ours, deleted, theirs, same = topics = [site.topic + b"/%d" % number for number in range(4)]
+    with site.mosquitto(protocol, qos, settings=settings) as local:
+        site.wait_for_bridge(local)
+        subscriber = site.client(port, site.topic + b"/+")
+        for topic in topics:
+            site.client(local).publish(topic, b"old", 2, retain=True)
+            while subscriber.message().topic != topic:
+                pass
+        site.topic += b"/acknowledged"  # a round trip, so that mosquitto has nothing to resend
+        site.wait_for_bridge(local)
+    with mosquitto(*settings) as local:
+        site.client(local).publish(theirs, b"new", retain=True)
+    site.client().publish(ours, b"new", retain=True)
+    site.client().publish(deleted, b"", retain=True)
+    with site.mosquitto(protocol, qos, settings=settings) as local:
+        site.topic += b"/again"
+        site.wait_for_bridge(local)
+        for topic in topics:
+            site.client(local).publish(topic, b"end")
+        received = []
+        while sum(payload == b"end" for _, payload in received) < len(topics):
+            received.append(subscriber.message()[:2])
+        assert (same, b"old") not in received
+        for site.topic, value in zip(topics, [b"new", None, b"new", b"old"], strict=True):
+            assert site.retained(port) == site.retained(local) == value

@@ -17,9 +17,11 @@ import pytest
 from paho.mqtt.enums import CallbackAPIVersion
 
 import logcluster.sync
+from logcluster.api.mqtt.conversation import PAUSE_BYTES
 from logcluster.api.mqtt.listener import MqttListener
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.properties import Property
+from logcluster.core.mqtt.readers import WINDOW_BYTES
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.limits import KIB, MIB
 from logcluster.node.mqtt import Mqtt
@@ -126,7 +128,8 @@ def test_a_subscriber_that_never_reads_costs_little_and_holds_up_nobody(cluster:
             publisher.publish(b"flood", bytes(50 * KIB))
             reader.message()
         buffered = [connection.socket.transport.get_write_buffer_size() for connection in listener_of(cluster)]
-        assert 0 < max(buffered) < 256 * KIB
+        # What the shard has sent before it learns of the pause is written too. Each limit admits one more message.
+        assert 0 < max(buffered) < PAUSE_BYTES + WINDOW_BYTES + 2 * 51 * KIB
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,114 @@
+"""Tells the retained messages that a bridge repeats after connecting from its new ones.
+
+mosquitto sends its state, its SUBSCRIBE and UNSUBSCRIBE packets, and then what it has queued and all its retained
+messages, in any order and without a mark. Some builds have also queued a copy of them at every attempt to connect.
+Packet IDs are consecutive, so those before the state's belong to queued messages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Final
+
+from logcluster.core.mqtt.messages import Publication
+from logcluster.core.mqtt.outgoing import PACKET_ID_MAX
+from logcluster.core.mqtt.topics import is_bridge_state
+
+TOPIC_BYTES: Final = 240
+DIGEST_BYTES: Final = 100
+FIRST_GAP_MAX: Final = 8_192
+"""The packet IDs that a bridge may use for its filters, between its state and its first message."""
+
+
+def digest(data: bytes) -> int:
+    return int.from_bytes(blake2b(data, digest_size=8).digest())
+
+
+@dataclass(slots=True)
+class _Topic:
+    """`value` is the digest of the cluster's payload, and `sent` that of the last one from the bridge."""
+
+    value: int | None = None
+    sent: int | None = None
+    is_replayed: bool = False
+    had_queued_copy: bool = False
+
+
+class Replay:
+    """The beginning of one connection.
+
+    Args:
+        reserve: charges for memory, and returns whether there was room. Unknown topics are taken as they come.
+
+    Attributes:
+        is_active: set by each message that may belong to the replay or precede it.
+    """
+
+    def __init__(self, reserve: Callable[[int], bool]) -> None:
+        self.is_active = False
+        self._reserve = reserve
+        self._topics: dict[bytes, _Topic] = {}
+        self._changed: set[int] = set()
+        self._last_id = self._position = 0
+
+    def _topic(self, name: bytes) -> _Topic | None:
+        if name not in self._topics and self._reserve(TOPIC_BYTES + len(name)):
+            self._topics[name] = _Topic()
+        return self._topics.get(name)
+
+    def add_value(self, name: bytes, payload: bytes) -> bool:
+        """Note a retained message of the cluster, and return whether there was room."""
+        if (topic := self._topic(name)) is not None and topic.value is None:
+            topic.value = digest(payload)
+        return topic is not None
+
+    def add_changes(self, digests: Iterable[int]) -> None:
+        """Note the topics with a change that the bridge did not have when it connected."""
+        self._changed.update(one for one in digests if one not in self._changed and self._reserve(DIGEST_BYTES))
+
+    def is_missing(self, name: bytes) -> bool:
+        """Whether the bridge has neither sent a value for a topic nor is about to get one."""
+        return self._topics[name].sent is None and digest(name) not in self._changed
+
+    def judge(self, publication: Publication, packet_id: int) -> Publication | None:
+        """Return what to publish: nothing for an echo, and without the retain flag what must not replace a value."""
+        name = publication.topic
+        if is_bridge_state(name):
+            self._last_id = self._last_id or packet_id
+            return publication
+        is_queued = publication.qos > 0 and self._is_queued(packet_id)
+        self.is_active |= is_queued
+        if not publication.retain:
+            return publication
+        is_changed, unretained = digest(name) in self._changed, publication._replace(retain=False)
+        if (topic := self._topic(name)) is None:
+            return unretained if is_changed else publication
+        value = digest(publication.payload)
+        is_repeated, topic.sent = value == topic.sent, value
+        if not is_queued and (topic.is_replayed or not publication.payload):
+            topic.is_replayed = True
+            if is_changed and is_repeated and value != topic.value:  # overlapping filters have a replay each
+                return unretained
+        else:
+            is_overtaken, self.is_active = topic.is_replayed, True
+            topic.is_replayed |= not is_queued
+            if publication.payload and (is_repeated or value == topic.value):
+                # Only one attempt to connect is certain. Further copies may come from a device that repeats itself.
+                is_in_doubt = is_queued and topic.had_queued_copy
+                topic.had_queued_copy |= is_queued
+                return unretained if is_in_doubt else None
+            if is_changed or is_overtaken:
+                return unretained if publication.qos else None  # QoS 0 is not queued, so this is the replay
+        topic.value = value
+        return publication
+
+    def _is_queued(self, packet_id: int) -> bool:
+        if not self._last_id:
+            return False
+        step = (packet_id - self._last_id) % PACKET_ID_MAX
+        if step > (PACKET_ID_MAX // 2 if self._position else FIRST_GAP_MAX):
+            step -= PACKET_ID_MAX
+        self._last_id, self._position = packet_id, self._position + step
+        return self._position < 0
