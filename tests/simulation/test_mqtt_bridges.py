@@ -37,7 +37,7 @@ async def test_neither_side_undoes_the_changes_of_the_other(cluster):
     for topic, payload in {"same": b"old", "theirs": b"new", "ours": b"old", "deleted": b"old"}.items():
         await cluster.world.sleep_ms(1_000)
         await bridge.publish(topic, payload, qos=0, retain=True)
-    await bridge.wait_for(3)
+    await cluster.world.sleep_ms(5_000)
     assert received(bridge) == [(b"deleted", b""), (b"lost", b"old"), (b"ours", b"new")]
     assert len(await cluster.logged()) == before + 1
     assert list(cluster.session("bridge").subscriptions) == [b"#"]
