@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import asynccontextmanager, contextmanager
+from importlib.util import find_spec
 from pathlib import PurePath
 from types import ModuleType
 from typing import Any
@@ -108,7 +109,9 @@ def _import(name: str, *, is_last: bool) -> ModuleType:
 
 
 def _needs_django_setup() -> bool:
-    if not os.environ.get("DJANGO_SETTINGS_MODULE") or "django" not in sys.modules:
+    if not (package := os.environ.get("DJANGO_SETTINGS_MODULE", "").partition(".")[0]):
+        return False
+    if "django" not in sys.modules and not (find_spec("django") and find_spec(package)):
         return False
     return not importlib.import_module("django.apps").apps.loading  # which stays true
 

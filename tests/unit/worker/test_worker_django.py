@@ -31,7 +31,7 @@ def run(folder, *arguments, settings=SETTINGS):
     ("module", "more_settings"),
     [
         ("import django.contrib.contenttypes.models", ""),
-        ("import django.db", ""),
+        ("", ""),
         ("import os, django; os.environ['SHOP'] = ''; django.setup()", "import os; os.environ['SHOP']"),
     ],
 )
