@@ -503,7 +503,7 @@ class Client:
             is_idempotent=is_idempotent,
             transactional_id=transactional_id,
         )
-        formats = formats_of(self, key_type=key_type, value_type=value_type)
+        formats = formats_of(self, key_type=key_type, value_type=value_type, is_writer=True)
         return create_producer(
             options, context=context, acks=acks_number, transaction_timeout_ms=transaction_timeout_ms, formats=formats
         )

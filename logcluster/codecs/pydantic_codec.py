@@ -37,7 +37,7 @@ class PydanticCodec:
         check: raises if a value has the wrong class.
 
     Raises:
-        InvalidConfig: pydantic would mask a field, or could not read what it writes.
+        InvalidConfig: pydantic would mask a field.
     """
 
     def __init__(self, form: Any, check: Callable[[object], None]) -> None:
@@ -48,7 +48,7 @@ class PydanticCodec:
             raise InvalidConfig(
                 f"`{name}` in {type_name(form)} is a secret, which pydantic would write as asterisks", hint=_SECRET_HINT
             )
-        check_readable(self._adapter.core_schema, type_name(form), is_json=True)
+        self.check_writable = partial(check_readable, self._adapter.core_schema, type_name(form), is_json=True)
         self._serialize = (
             partial(self._adapter.dump_python, mode="json", round_trip=True, warnings=False)
             if has_serializers(self._adapter.core_schema)

@@ -43,10 +43,10 @@ def codec_for(type_or_codec: object) -> Codec[Any] | TopicCodec[Any]:
     Raises:
         InvalidConfig: The type is not supported.
     """
-    return format_of(type_or_codec).codec
+    return format_of(type_or_codec, is_writer=True).codec
 
 
-def format_of(form: object, *, is_key: bool = False) -> Format:
+def format_of(form: object, *, is_key: bool = False, is_writer: bool = False) -> Format:
     """The format for a `value_type` or `key_type`; None means bytes. A key may always be missing.
 
     Raises:
@@ -66,7 +66,10 @@ def format_of(form: object, *, is_key: bool = False) -> Format:
     allows_none = is_key or any(member in (NoneType, Any, object) for member, _ in members)
     members = [(member, metadata) for member, metadata in members if member is not NoneType]
     try:
-        return Format(_codec_of(form, members), allows_none, type_name(form))
+        codec = _codec_of(form, members)
+        if is_writer and hasattr(codec, "check_writable"):  # a reader may use the type for other writers' records
+            codec.check_writable()
+        return Format(codec, allows_none, type_name(form))
     except InvalidConfig:
         raise
     except Exception as error:

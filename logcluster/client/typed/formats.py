@@ -171,13 +171,13 @@ class Formats:
         return found
 
 
-def formats_of(client: object, *, key_type: object, value_type: object) -> Formats | None:
+def formats_of(client: object, *, key_type: object, value_type: object, is_writer: bool = False) -> Formats | None:
     """The formats for these options; None if keys and values are plain bytes.
 
     Raises:
         InvalidConfig: a type is not supported.
     """
-    key, value = format_of(key_type, is_key=True), format_of(value_type)
+    key, value = format_of(key_type, is_key=True, is_writer=is_writer), format_of(value_type, is_writer=is_writer)
     return None if key.is_raw and value.is_raw else Formats(client, key=key, value=value)
 
 

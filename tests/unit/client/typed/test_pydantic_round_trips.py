@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import pydantic
 import pytest
 from pydantic import AliasChoices, AliasPath, BaseModel, Field, Secret, SecretBytes, SecretStr, create_model
+from support.client.fake_cluster import FakeCluster
 
 from logcluster import InvalidConfig
 from logcluster.codecs import codec_for
@@ -90,3 +91,14 @@ def test_a_secret_in_an_untyped_field_is_refused():
     with pytest.raises(ValueError, match="asterisks") as caught:
         codec_for(Open).encode(Open(annotated=None, decorated=None, other={"a": [SecretStr("hunter2")]}))
     assert "hunter2" not in str(caught.value)
+
+
+async def test_a_type_that_cannot_be_written_still_reads_the_records_of_others():
+    cluster, private = FakeCluster(1), create_model("Private", x=(int, Field(exclude=True)))
+    cluster.add_topic("t")
+    async with cluster.client() as client, client.producer() as producer:
+        await producer.send("t", b'{"x": 1}')
+        async with client.consumer("t", start="earliest", value_type=private) as consumer:
+            assert (await anext(aiter(consumer))).value.x == 1
+        with pytest.raises(InvalidConfig, match="is not written"):
+            client.producer(value_type=private)
