@@ -311,13 +311,12 @@ def _contents(topic_count: int, size_bytes: int, counts: Mapping[str, int]) -> s
 
 def count_texts(counts: Mapping[str, int]) -> list[str]:
     """Describe the objects of a backup or a promotion, such as `3 ACLs`."""
-    return [
-        count_text(
-            count, re.sub("acl|amqp|mqtt|sqs", lambda word: word[0].upper(), kind.removesuffix("s").replace("_", " "))
-        )
+    texts = [
+        f"{count:,} {re.sub('ies$', 'y', kind).removesuffix('s') if count == 1 else kind}".replace("_", " ")
         for kind, count in counts.items()
         if count
     ]
+    return [re.sub("acl|amqp|mqtt|sqs", lambda word: word[0].upper(), text) for text in texts]
 
 
 def _print(settings: Settings, statuses: Sequence[BackupStatus], good_state: str) -> None:

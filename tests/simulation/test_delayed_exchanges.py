@@ -1,5 +1,7 @@
 """The delayed-message exchange, through AMQP frames."""
 
+from dataclasses import replace
+
 import pytest
 from pamqp.body import ContentBody
 from pamqp.commands import Basic, Exchange, Queue, Tx
@@ -223,3 +225,16 @@ async def test_a_restore_delivers_overdue_and_waiting_messages(scene):
     assert TOPIC not in str((await restore_backup(root, store)).warnings)
     assert await sizes(scene, after_ms=2_000) == [1, 2]
     assert await sizes(scene, after_ms=9_000) == [1, 2, 3]
+
+
+@with_pools()
+async def test_only_an_unconditional_deletion_deletes_waiting_messages(scene):
+    routing, ann = scene.bob.admin.routing, await scene.connect("ann")
+    await routing.declare_exchange(replace(delayed(), is_auto_delete=True))
+    await bind(ann, "q")
+    await send(ann, 3_000)
+    await ann.call(Queue.UnbindOk, Queue.Unbind(queue="q", exchange="later", routing_key="k"))
+    with pytest.raises(PreconditionFailed, match="delayed messages"):
+        await routing.delete_exchange("later", if_unused=True)
+    await bind(ann, "q")
+    assert await sizes(scene, after_ms=4_000) == [1]

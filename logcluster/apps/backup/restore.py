@@ -17,6 +17,7 @@ from logcluster.apps.backup.late_records import LateRecords
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.letter_routes import check_letter_routes
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
+from logcluster.apps.backup.policy_checks import check_policies, recheck_policies
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.rewinding import Rewind
 from logcluster.apps.backup.selection import (
@@ -31,7 +32,6 @@ from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import (
     as_plain_topic,
-    check_policies,
     omitted_delays,
     read_definitions,
     restore_definitions,
@@ -114,7 +114,8 @@ async def restore_backup(  # noqa: PLR0913
     Raises:
         NotFound: There is no such backup.
         BackupDamaged: A file is missing or damaged. All files are checked before anything is written.
-        BackupRefused: The target is not empty, or lacks the dead-letter route of a selected queue. Nothing was written.
+        BackupRefused: The target is not empty, lacks the dead-letter route of a selected queue, or has AMQP policies
+            that could drop messages. No records were written.
         RequestTimedOut: A partition was unavailable.
     """
     selected = topic_names(topics)
@@ -241,7 +242,10 @@ class _Restore:
             await state.settings.set_topic_defaults()
             await targets.create()
             # A message for a closed queue is refused or waits, but one for a missing queue would be dropped.
-            counts |= await restore_definitions(self._client.admin.routing, definitions, self._warnings)
+            failures: list[str] = []
+            counts |= await restore_definitions(self._client.admin.routing, definitions, failures)
+            await recheck_policies(self._client, definitions, self._message_count(targets.topics), failures)
+            self._warnings += failures
             adopting = [cloud_queues[target.name] for target in targets.topics if target.name in cloud_queues]
             counts |= await restore_cloud_queues(self._client._open(), adopting, self._warnings)
             ages = RestoredAges(self._client, config, self._warnings)
@@ -342,8 +346,14 @@ class _Restore:
         warnings = await check_letter_routes(self._client.admin.routing, saved, restored, filled)
         if not is_whole_cluster or self._manifest.facts.excluded_patterns:  # otherwise, the original had no route
             self._warnings += warnings
-        self._warnings += await check_policies(self._client.admin.routing, restored)
+        self._warnings += await check_policies(self._client, restored, self._message_count(targets))
         return restored
+
+    def _message_count(self, targets: list[Target]) -> int:
+        """An upper bound for one queue, which may also receive dead letters and scheduled records."""
+        partitions = [one for target in targets if target.is_named_queue for one in target.source.partitions]
+        scheduled_count = self._manifest.facts.counts.get("schedules", 0)
+        return scheduled_count + sum(one.end_offset - one.start_offset for one in partitions)
 
     async def _cloud_queues(self, targets: list[Target]) -> dict[str, CloudQueueDefinition]:
         """The cloud queues that belong to the targets, by topic."""

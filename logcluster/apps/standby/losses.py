@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from logcluster.apps.backup.cut import take_cut
 from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.letter_routes import LetterRoutes
+from logcluster.apps.backup.policy_checks import find_unstorable
 from logcluster.apps.backup.state import mqtt, sections
 from logcluster.apps.backup.state.definitions import read_definitions
 from logcluster.apps.backup.state.policies import plan_policies
@@ -124,7 +125,8 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
     shared = upstream_of(present, set(map(key_of, present.queues)) - set(map(key_of, copied.queues)))
     kept = replace(present, exchanges=tuple(one for one in present.exchanges if key_of(one) in shared))
     before, after = LetterRoutes(saved), LetterRoutes(copied, kept)
-    return _loss(
+    plan = plan_policies(copied, present, replaces=True)
+    losses = _loss(
         "AMQP dead letters are dropped, because this cluster lacks their routes",
         (
             f"{queue.topic} to {topic}"
@@ -133,10 +135,13 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
         ),
         "follow the receiving queues too, or declare them and their exchanges here as in the source",
     ) + _loss(
-        "AMQP queues get other limits or dead-lettering, because their policies also match this cluster's own queues",
-        (queue.topic for queue in plan_policies(copied, present, replaces=True).changed_queues),
-        "set the source's policies here with `logcluster amqp policy set`",
+        "this cluster's AMQP policies cannot be replaced by the source's, and could drop messages",
+        (f"{risk.key} of {key_of(risk.entry)}" for risk in plan.risks),
+        "give this cluster the source's policies with `logcluster amqp policy set` and `delete`",
     )
+    if unstorable := await find_unstorable(client, plan, copied, present):
+        losses.append(Loss(*unstorable))
+    return losses
 
 
 @dataclass(slots=True)

@@ -10,6 +10,7 @@ from logcluster.broker.catalog.environment import CatalogEnvironment
 from logcluster.broker.catalog.feed import Feed
 from logcluster.broker.catalog.topics import TOPICS_PER_STEP, QueueTopics
 from logcluster.broker.catalog.writer import Writer
+from logcluster.core.metadata.standby_topics import standby_source_of
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.fan_out import fan_out
@@ -44,8 +45,8 @@ class PolicyChanges:
     async def _finish(self, queue: NamedQueue) -> None:
         """Remove the former exchange, if the queue's leader has the new limits and no letters."""
         topic = self._environment.metadata.image.topic_by_name(queue.topic)
-        if topic is None or topic.config.get("restore.id"):  # counting would load the queue before its progress
-            return
+        if topic is None or topic.config.get("restore.id") or standby_source_of(topic):
+            return  # counting would load the queue before its progress
         with suppress(LogClusterError, TimeoutError):
             await self._topics.configured([queue.topic])
             await self._feed.settle(self._feed.position.sequence)

@@ -158,6 +158,10 @@ class CatalogRules:
             raise PreconditionFailed(
                 f"{describe_name('exchange', virtual_host, name)} in use", hint="remove its bindings first"
             )
+        if if_unused and (exchange := self.state.exchange(virtual_host, name)) and exchange.type == DELAYED_MESSAGE:
+            raise PreconditionFailed(
+                f"{describe(exchange)} may hold delayed messages", hint="to delete them too, leave out if-unused"
+            )
         self._remove(key)
 
     def declare_queue(self, queue: NamedQueue, user: str = "") -> NamedQueue:
@@ -405,7 +409,8 @@ class CatalogRules:
             self._put(TopicRemoval(entry.topic, entry.topic_id))
         elif isinstance(entry, Binding) and (unused := source_key(entry)) not in self.state.outgoing:
             source = self.state.entries.get(unused)
-            if isinstance(source, Exchange) and source.is_auto_delete:
+            # A delayed-message exchange would take its waiting messages with it.
+            if isinstance(source, Exchange) and source.is_auto_delete and source.type != DELAYED_MESSAGE:
                 self._remove(unused)
 
     def _remove_partner(self, entry: Entry) -> None:

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from logcluster.apps.backup.state.policies import plan_policies
+from logcluster.cli.backup import count_texts
 from logcluster.core.catalog.patterns import Subject, parse_pattern
 from logcluster.core.catalog.policies import PolicySet, check_policy, with_policy
 from logcluster.core.catalog.rules import BATCH_RECORDS_MAX, CatalogRules
@@ -18,6 +19,8 @@ from logcluster.model.routing.entries import Binding, Definitions, Exchange, Nam
 from logcluster.wire.catalog_records import decode_entry, encode_entry
 
 OWNER = Owner(broker_id=0, incarnation_id=b"", connection_id=1)
+LIMITS = ("max-length", "max-length-bytes", "message-ttl", "expires", "delivery-limit")
+TO_X = {"dead-letter-exchange": "x"}
 QUORUM = {"x-queue-type": "quorum"}
 
 
@@ -171,6 +174,37 @@ def test_many_changes_shorten_no_former_time_to_live():
 def test_a_restore_leaves_other_queues_alone(replaces):
     wide, present = policy({"max-length": 1}), Definitions(queues=(NamedQueue(name="other"),))
     saved = Definitions(queues=(under({}, wide),), policies=(wide,))
-    assert plan_policies(saved, present, replaces=replaces) == ([], [], [wide], list(saved.queues))
+    assert plan_policies(saved, present, replaces=replaces) == ([], [], [wide], list(saved.queues), [])
     narrow = replace(wide, pattern="^q$")
-    assert plan_policies(replace(saved, policies=(narrow,)), present, replaces=replaces) == ([narrow], [], [], [])
+    assert plan_policies(replace(saved, policies=(narrow,)), present, replaces=replaces) == ([narrow], [], [], [], [])
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "key"),
+    [
+        *(({key: 5}, {key: 4}, key) for key in LIMITS),
+        *(({}, {key: 0 if key != "expires" else 1}, key) for key in LIMITS),
+        *(({key: 5}, {key: 6}, None) for key in LIMITS),
+        ({}, {"max-length": 10, "consumer-timeout": 1, **TO_X}, None),
+        ({}, {"max-length": 1, "overflow": "reject-publish"}, None),
+        ({"max-length": 1, "overflow": "reject-publish"}, {"max-length": 1}, "overflow"),
+        (TO_X, {}, "dead-letter-exchange"),
+        (TO_X, {**TO_X, "dead-letter-routing-key": "k"}, "dead-letter-routing-key"),
+        ({**TO_X, "alternate-exchange": "y"}, TO_X, "alternate-exchange"),
+    ],
+)
+def test_a_restore_tells_harmful_differences_from_harmless_ones(before, after, key):
+    def risks(*policies, message_count=10):
+        return plan_policies(saved, Definitions(policies=policies), replaces=False, message_count=message_count).risks
+
+    queue = replace(under(QUORUM, policy(before)), name="a (b.é[+\\")
+    saved = Definitions(
+        queues=(queue,), exchanges=(Exchange(name="x", policy=queue.policy),), policies=(policy(before),)
+    )
+    assert [risk.key for risk in risks(policy(after))] == ([key] if key else [])
+    assert not risks(policy(after), message_count=0)
+    assert not risks(policy(after), *(one for risk in risks(policy(after)) for one in risk.overrides))
+
+
+def test_restored_policies_are_counted_in_english():
+    assert [count_texts({"amqp_policies": count}) for count in (1, 2)] == [["1 AMQP policy"], ["2 AMQP policies"]]

@@ -5,16 +5,16 @@ A queue's messages and progress are its topic and that topic's queue state, whic
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.manifest import StoredTopic
 from logcluster.apps.backup.state import sections
-from logcluster.apps.backup.state.policies import plan_policies
+from logcluster.apps.backup.state.policies import PolicyPlan, former_policy, plan_policies
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
 from logcluster.apps.routing.entries import (
     CatalogEntry,
@@ -28,8 +28,10 @@ from logcluster.apps.routing.entries import (
 from logcluster.apps.routing.requests import change_policies, declare, in_order
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.equivalence import check_same_routing
+from logcluster.core.catalog.policies import has_former_exchange
 from logcluster.model.errors import (
     BackupDamaged,
+    ClusterAuthorizationFailed,
     ExchangeNotFound,
     PreconditionFailed,
     QueueLocked,
@@ -40,6 +42,8 @@ from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     RESOURCE_PREFIXES,
     Definitions,
+    NamedQueue,
+    Policy,
 )
 from logcluster.model.routing.holding import (
     holding_queues,
@@ -52,6 +56,8 @@ from logcluster.wire.routing_messages import definition_pages, joined
 HIDDEN: Final = "ACLs hide AMQP definitions from the user, so they are not copied"
 _PAGE_KEY: Final = b"page"
 _WARNINGS_MAX: Final = 20
+_FORMER_POLICIES_MAX: Final = 20
+"""At a time, because the patterns of a virtual host share a bound."""
 _COUNTED: Final = {
     "exchange": "amqp_exchanges",
     "queue": "amqp_queues",
@@ -116,19 +122,6 @@ def as_plain_topic(topic: StoredTopic) -> StoredTopic:
     return topic._replace(config={key: text for key, text in topic.config.items() if not key.startswith("queue.")})
 
 
-async def check_policies(routing: RoutingAdmin, definitions: Definitions) -> list[str]:
-    """Return a warning if this cluster's policies would give restored queues other settings than they had."""
-    with suppress(UnsupportedVersion):
-        present = await routing.definitions(with_bindings=False)
-        if queues := plan_policies(definitions, present, replaces=False).changed_queues:
-            more = f" and {len(queues) - 1} more" if queues[1:] else ""
-            return [
-                f"the policies of this cluster give AMQP {key_of(queues[0])}{more} other limits or dead-lettering "
-                "than in the backup; see `logcluster amqp policy ls`"
-            ]
-    return []
-
-
 async def restore_definitions(
     routing: RoutingAdmin, definitions: Definitions, warnings: list[str], *, replaces_policies: bool = False
 ) -> dict[str, int]:
@@ -144,28 +137,66 @@ async def restore_definitions(
         else:
             restored.append(entry)
 
+    async def store(policies: Collection[Policy], deleted: Collection[Policy]) -> bool:
+        try:
+            await change_policies(routing, policies, deleted)
+        except (PreconditionFailed, UnsupportedVersion, ClusterAuthorizationFailed) as error:
+            if replaces_policies and not isinstance(error, UnsupportedVersion):
+                raise  # the promotion would open the queues without their policies
+            conflicts.append(f"the AMQP policies were not restored: {error.message}")
+            return False
+        return True
+
     async def restore_policies() -> None:
         plan = plan_policies(definitions, await routing.definitions(with_bindings=False), replaces=replaces_policies)
         reason = "it exists with other values, or matches other queues"
         conflicts.extend(f"AMQP {key_of(policy)} was not restored: {reason}" for policy in plan.skipped)
-        try:
-            await change_policies(routing, plan.stored, plan.deleted)
-        except (PreconditionFailed, UnsupportedVersion) as error:
-            conflicts.append(f"the AMQP policies were not restored: {error.message}")
-        else:
+        if await store(plan.stored, plan.deleted):
             restored.extend(policy for policy in definitions.policies if policy not in plan.skipped)
+        if replaces_policies and await store(plan.overrides, ()):  # a forced promotion cannot be refused
+            warnings.extend(_promotion_warnings(plan))
 
     try:
         await in_order(definitions.virtual_hosts, restore)
         if definitions.policies or replaces_policies:  # first, so that the topics keep the settings that they had
             await restore_policies()
-        await in_order(entries_of(replace(definitions, virtual_hosts=(), policies=())), restore)
+        await _declare_owing(list(filter(has_former_exchange, definitions.queues)), restore, store)
+        others = tuple(queue for queue in definitions.queues if not has_former_exchange(queue))
+        rest = replace(definitions, virtual_hosts=(), policies=(), queues=others)
+        await in_order(entries_of(rest), restore)
     except UnsupportedVersion as error:
         conflicts.append(f"the AMQP definitions were not restored: {error.message}")
-    warnings += conflicts[:_WARNINGS_MAX]
-    if len(conflicts) > _WARNINGS_MAX:
-        warnings.append(f"{len(conflicts) - _WARNINGS_MAX} more AMQP definitions were not restored")
+    warnings += _shortened(conflicts)
     return _counts(restored)
+
+
+async def _declare_owing(
+    queues: list[NamedQueue],
+    restore: Callable[[CatalogEntry], Awaitable[None]],
+    store: Callable[[Collection[Policy], Collection[Policy]], Awaitable[bool]],
+) -> None:
+    """Declare queues under temporary policies, whose exchanges they keep until they owe them no letters."""
+    for start in range(0, len(queues), _FORMER_POLICIES_MAX):
+        some = queues[start : start + _FORMER_POLICIES_MAX]
+        policies = list(map(former_policy, some))
+        is_stored = await store(policies, ())
+        await in_order(some, restore)
+        if is_stored:
+            await store((), policies)
+
+
+def _promotion_warnings(plan: PolicyPlan) -> Iterator[str]:
+    if names := sorted({policy.name for policy in plan.overrides}):
+        yield f"to lose no messages, these new AMQP policies keep the source's settings: {listed(names)}"
+    protected = {key_of(risk.entry) for risk in plan.risks}
+    if changed := [queue.topic for queue in plan.changed_queues if key_of(queue) not in protected]:
+        yield f"this cluster's policies give AMQP queues other settings: {listed(changed)}"
+
+
+def _shortened(conflicts: list[str]) -> Iterator[str]:
+    yield from conflicts[:_WARNINGS_MAX]
+    if len(conflicts) > _WARNINGS_MAX:
+        yield f"{len(conflicts) - _WARNINGS_MAX} more AMQP definitions were not restored"
 
 
 async def delete_outdated_exchanges(routing: RoutingAdmin, definitions: Definitions) -> None:
