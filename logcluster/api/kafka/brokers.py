@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 
 from logcluster.api.kafka.codec.partitions import Leader
+from logcluster.api.kafka.internal_topics import OffsetTopicNames
 from logcluster.broker.health.isolation import Isolation
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
@@ -53,6 +54,7 @@ class KafkaBrokers:
         self._isolation = isolation
         self._image = image
         self.broker_id = broker_id
+        self.offset_topic_names = OffsetTopicNames(image)
         self._is_external = is_external
         self.external: KafkaBrokers = (
             self if is_external else KafkaBrokers(image, broker_id=broker_id, is_external=True, isolation=isolation)

@@ -185,7 +185,7 @@ class _Writer:
         """A part, and how many bytes it takes."""
         if fetched.topic in NAMED_AS_IN_KAFKA and fetched.batches:
             try:
-                steps = in_kafka_format(fetched.topic, fetched.batches, self._brokers.topic_name)
+                steps = in_kafka_format(fetched.topic, fetched.batches, self._brokers.offset_topic_names)
                 fetched.batches = await run_in_turns(steps, self._request.turns)
             except LogClusterError as error:
                 fetched.batches, fetched.error = b"", error

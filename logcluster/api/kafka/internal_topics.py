@@ -12,7 +12,9 @@ from typing import Final
 
 from logcluster.api.kafka.codec.primitives import INT16, INT32, text
 from logcluster.core.coordinators.groups.records import GroupRecord, OffsetRecord
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import TopicAuthorizationFailed
+from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import BARRIER_KEY, GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.steps import Steps
 from logcluster.record.batch import decode_records
@@ -31,13 +33,37 @@ _OFFSET_VALUE: Final = Struct(">hqi")
 _STRING_BYTES_MAX: Final = 2**15 - 1
 _NULL: Final = b"\x01"
 """The length -1."""
+_FILLER_KEY: Final = _GROUP_KEY + INT16.pack(0)
+"""Of the group with an empty name, which cannot exist."""
+_NAMES_REMEMBERED_MAX: Final = 10_000
 _CODEC: Final = GroupRecordCodec()
 
-TopicName = Callable[[bytes], str | None]
+TopicName = Callable[[TopicId, bool], str | None]
+
+
+class OffsetTopicNames:
+    """The topic names for offset keys. A stored deletion has only an ID, and may follow the deletion of its topic."""
+
+    def __init__(self, image: Callable[[], MetadataImage]) -> None:
+        self._image = image
+        self._served: dict[TopicId, str] = {}
+
+    def __call__(self, topic_id: TopicId, is_deletion: bool) -> str | None:
+        """Return None for a record of a deleted topic that could be mistaken for one of a new topic with its name."""
+        image, served = self._image(), self._served
+        if (topic := image.topics.get(topic_id)) is None:
+            name = served.get(topic_id)
+            return name if is_deletion and name not in image.topic_ids else None
+        served[topic_id] = topic.name
+        if len(served) > _NAMES_REMEMBERED_MAX:
+            del served[next(iter(served))]
+        return topic.name
 
 
 def in_kafka_format(topic: str, data: Buffer, topic_name: TopicName) -> Steps[bytes]:
-    """Convert stored batches. If nothing remains of the last one, an empty batch lets consumers advance.
+    """Convert stored batches.
+
+    The last offset always has a record, if only a tombstone without effect: monitors wait for it before they report.
 
     Raises:
         TopicAuthorizationFailed: the topic has no conversion. Every client reports this error.
@@ -45,33 +71,31 @@ def in_kafka_format(topic: str, data: Buffer, topic_name: TopicName) -> Steps[by
     """
     if topic != GROUP_TOPIC:
         raise TopicAuthorizationFailed(f"{topic} does not have Kafka's format")
-    batches, end = [], b""
-    for position, header in iterate_headers(data):
-        records = []
+    batches, headers = [], list(iterate_headers(data))
+    for position, header in headers:
+        records: dict[int, tuple[bytes, bytes | None]] = {}
         for stored in () if header.is_control else decode_records(data[position : position + header.size_bytes]):
             if (pair := _convert(stored.key, stored.value, topic_name)) is not None:
-                records.append(_record(stored.offset - header.base_offset, *pair))
+                records[stored.offset - header.base_offset] = pair
             yield RECORD_COST
+        if position == headers[-1][0]:
+            records.setdefault(header.last_offset_delta, (_FILLER_KEY, None))
         if records:
-            payload = b"".join(records)
+            payload = b"".join(_record(delta, *pair) for delta, pair in records.items())
             if header.codec is not Compression.NONE:
                 payload = compress(header.codec, payload)  # otherwise the response could be much larger than requested
-            batches.append(seal(header._replace(record_count=len(records)), payload))
-            end = b""
-        else:
-            # It spans one offset, because some clients continue after the first offset of an empty batch.
-            last = header._replace(base_offset=header.last_offset, last_offset_delta=0, attributes=0, record_count=0)
-            end = seal(last, b"")
+            batches.append(seal(header._replace(attributes=header.codec, record_count=len(records)), payload))
         yield RECORD_COST
-    return b"".join((*batches, end))
+    return b"".join(batches)
 
 
 def _convert(key: bytes | None, data: bytes | None, topic_name: TopicName) -> tuple[bytes, bytes | None] | None:
     record = None if key is None or key.startswith(BARRIER_KEY) else _CODEC.decode(key, data)
     if isinstance(record, GroupRecord) and record.value is None:
         return _GROUP_KEY + _string(record.group), None
-    # The offsets of a deleted topic would be taken for those of a new topic with its name.
-    if not isinstance(record, OffsetRecord) or (topic := topic_name(record.partition.topic_id)) is None:
+    if not isinstance(record, OffsetRecord):
+        return None
+    if (topic := topic_name(record.partition.topic_id, record.value is None)) is None:
         return None
     key = _OFFSET_KEY + _string(record.group) + _string(topic) + INT32.pack(record.partition.partition)
     if (value := record.value) is None:

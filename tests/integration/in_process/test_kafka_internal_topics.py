@@ -46,7 +46,7 @@ def read_until_error(settings, topic):
 def test_committed_offsets_and_deletions_have_kafkas_format(settings):
     found, code = read_until_error(settings, "__consumer_offsets")
     key = struct.pack(">hh7sh6si", 1, 7, b"billing", 6, b"orders", 0)
-    assert [(key, value and value[:-8]) for key, value in found] == [
+    assert [(key, value and value[:-8]) for key, value in found if key != b"\0\2\0\0"] == [
         (key, struct.pack(">hqih5s", 3, 5, 2, 5, b"note\0")),  # the client sends the terminator
         (key, struct.pack(">hqih", 3, 7, -1, 0)),
         (key, None),
