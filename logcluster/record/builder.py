@@ -24,7 +24,7 @@ from logcluster.model.limits import (
     HEADERS_PER_RECORD_MAX,
     RECORDS_PER_BATCH_MAX,
 )
-from logcluster.record.compression import Buffer, Compression, compress, compress_whole
+from logcluster.record.compression import PORTABLE_CODEC, Buffer, Compression, compress, compress_whole
 from logcluster.record.header import HEADER_SIZE_BYTES, MAGIC, TRANSACTIONAL_FLAG, seal_parts
 from logcluster.record.values import encode_values, record_overhead
 
@@ -32,6 +32,7 @@ Headers = Sequence[tuple[str, bytes | None]]
 Record = tuple[int, bytes | None, bytes | None, Headers]
 """Timestamp in ms, key, value, headers."""
 
+NO_TOPIC_LIMIT: Final = 2**31
 _NO_HEADERS: Final[list[tuple[str, bytes | None]]] = []
 _EMPTY_RECORD_SIZE_BYTES: Final = 7
 
@@ -40,7 +41,8 @@ class BatchBuilder:
     """Builds one batch.
 
     Args:
-        compression: applied by `build` to a batch that exceeds `plain_size_bytes_max`.
+        compression: applied by `build`.
+        topic_bytes_max: if the batch exceeds this after `compression`, stronger codecs are tried.
         size_bytes_max: the limit before compression, including the header. The first record may exceed it.
         is_copy: the records have been accepted before, perhaps compressed. A first record that exceeds the largest
             batch is then compressed, and refused only if that is not enough.
@@ -58,19 +60,24 @@ class BatchBuilder:
         "_run_start",
         "_size_in_bytes",
         "compression",
-        "plain_size_bytes_max",
         "record_count",
         "size_bytes_max",
+        "topic_bytes_max",
     )
 
     def __init__(
-        self, *, compression: Compression, size_bytes_max: int, is_copy: bool = False, plain_size_bytes_max: int = 0
+        self,
+        *,
+        compression: Compression,
+        size_bytes_max: int,
+        is_copy: bool = False,
+        topic_bytes_max: int = NO_TOPIC_LIMIT,
     ) -> None:
         self._is_copy = is_copy
         self._compressed = b""
         """The only record, if it fits only in this form."""
         self.compression = compression
-        self.plain_size_bytes_max = plain_size_bytes_max
+        self.topic_bytes_max = topic_bytes_max
         self.size_bytes_max = size_bytes_max
         self.record_count = 0
         self._base_timestamp_ms = -1
@@ -234,13 +241,22 @@ class BatchBuilder:
             if self._compressed:
                 records = (self._compressed,)
                 attributes |= Compression.ZSTD
-            elif self.compression is not Compression.NONE and self.size_bytes > self.plain_size_bytes_max:
-                plain = b"".join(records)
-                compressed = compress(self.compression, plain)
-                is_smaller = len(compressed) < len(plain)
-                records = (compressed if is_smaller else plain,)
-                attributes |= self.compression if is_smaller else 0
+            elif self.compression is not Compression.NONE or self.size_bytes > self.topic_bytes_max:
+                codec, payload = self._compress(b"".join(records))
+                records = (payload,)
+                attributes |= codec
             return seal_parts((attributes, count - 1, *times, *producer, count), records)
+
+    def _compress(self, plain: bytes) -> tuple[Compression, bytes]:
+        """Use the first codec that fits. zstd finds more distant repetitions than gzip, but fewer clients read it."""
+        room_bytes = self.topic_bytes_max - HEADER_SIZE_BYTES
+        codec, payload = self.compression, compress(self.compression, plain)
+        if min(len(payload), len(plain)) > room_bytes:
+            if codec is not PORTABLE_CODEC:
+                codec, payload = PORTABLE_CODEC, compress(PORTABLE_CODEC, plain)
+            if len(payload) > room_bytes and len(smaller := compress(Compression.ZSTD, plain)) <= room_bytes:
+                return Compression.ZSTD, smaller
+        return (codec, payload) if len(payload) < len(plain) else (Compression.NONE, plain)
 
 
 def build_batch(
@@ -252,14 +268,17 @@ def build_batch(
     base_sequence: int = -1,
     is_transactional: bool = False,
     is_copy: bool = False,
+    topic_bytes_max: int = NO_TOPIC_LIMIT,
 ) -> bytes:
-    """Build one batch of all `records`. See `BatchBuilder` for `is_copy`.
+    """Build one batch of all `records`. See `BatchBuilder` for `is_copy` and `topic_bytes_max`.
 
     Raises:
         MessageTooLarge: they do not fit into the largest batch.
         InvalidRecord, InvalidTimestamp: as `BatchBuilder.append`.
     """
-    builder = BatchBuilder(compression=compression, size_bytes_max=BATCH_SIZE_BYTES_MAX, is_copy=is_copy)
+    builder = BatchBuilder(
+        compression=compression, size_bytes_max=BATCH_SIZE_BYTES_MAX, is_copy=is_copy, topic_bytes_max=topic_bytes_max
+    )
     for timestamp_ms, key, value, headers in records:
         if not builder.append(timestamp_ms, key, value, headers):
             raise MessageTooLarge("the records do not fit into one batch", record_count=builder.record_count)

@@ -18,7 +18,7 @@ import struct
 import zlib
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 import cramjam
 import zstandard
@@ -97,17 +97,9 @@ PORTABLE_CODEC: Final = Compression.GZIP
 _BY_NAME: Final = {codec.config_name: codec for codec in Compression}
 
 
-class CodecChoice(NamedTuple):
-    """A codec, and the size up to which batches are left uncompressed."""
-
-    codec: Compression
-    plain_size_bytes_max: int = 0
-
-
-def codec_for_topic(compression_type: str, max_message_bytes: int) -> CodecChoice:
-    """Return the codec that a topic names. Otherwise, only a batch that the topic would refuse is compressed."""
-    codec = _BY_NAME.get(compression_type)
-    return CodecChoice(PORTABLE_CODEC, max_message_bytes) if codec is None else CodecChoice(codec)
+def codec_for_topic(compression_type: str) -> Compression:
+    """Return the codec that a topic names. `producer` means no compression."""
+    return _BY_NAME.get(compression_type, Compression.NONE)
 
 
 class Concatenated(bytes):

@@ -30,7 +30,7 @@ from logcluster.model.errors import (
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 from logcluster.model.queues import DeadLetterBatch, QueuePartitionKey, QueueRecordState
-from logcluster.record.builder import Record, build_batch
+from logcluster.record.builder import NO_TOPIC_LIMIT, Record, build_batch
 from logcluster.record.compression import PORTABLE_CODEC
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.expiry import expiry_of
@@ -244,7 +244,11 @@ class DeadLetterCopier:
         offset = sizes[0][0]
         try:
             letters = await self._letters([states[offset]], target.topic)
-            batch = await self._disk.run(lambda: build_batch(letters, compression=PORTABLE_CODEC, is_copy=True))
+            batch = await self._disk.run(
+                lambda: build_batch(
+                    letters, compression=PORTABLE_CODEC, is_copy=True, topic_bytes_max=target.size_bytes_max
+                )
+            )
             if len(batch) > target.size_bytes_max:
                 raise MessageTooLarge(size_bytes=len(batch), size_bytes_max=target.size_bytes_max)
         except MessageTooLarge as error:
@@ -284,6 +288,7 @@ class DeadLetterCopier:
         await self._keep()
         failpoint("queue.dead_letters.stored")
         letters = await self._letters(self._core.letters.copying(), batch.topic)
+        target = self._topics.known_target(batch.topic, batch.partition)
         data = await self._disk.run(
             lambda: build_batch(
                 letters,
@@ -292,6 +297,7 @@ class DeadLetterCopier:
                 producer_epoch=batch.producer_epoch,
                 base_sequence=batch.base_sequence,
                 is_copy=True,
+                topic_bytes_max=NO_TOPIC_LIMIT if target is None else target.size_bytes_max,
             )
         )
         if not self._may_go_on():

@@ -75,11 +75,12 @@ def _check_records(batches: list[tuple[PreparedBatch, TopicConfig]]) -> None:
             # The commit splits and compresses batches, so only a record that is too large on its own is refused.
             alone = [(record.timestamp, record.key, record.value, record.headers)]
             size_bytes_max = config.max_message_bytes
-            codec = codec_for_topic(config.compression_type, size_bytes_max).codec
+            codec = codec_for_topic(config.compression_type)
             if (
                 len(item.batch) > size_bytes_max
                 and len(build_batch(alone)) > size_bytes_max
-                and (size_bytes := len(build_batch(alone, compression=codec))) > size_bytes_max
+                and (size_bytes := len(build_batch(alone, compression=codec, topic_bytes_max=size_bytes_max)))
+                > size_bytes_max
             ):
                 raise MessageTooLarge(
                     f"a record has {size_bytes} bytes, but topic {item.topic!r} accepts at most {size_bytes_max}",

@@ -443,8 +443,8 @@ class ProduceHandler:
         return await self._checks.check(batch, self._validate(batch, replica), watch_keys(replica))
 
     def _builder(self, replica: Replica) -> BatchBuilder:
-        codec, plain_bytes = codec_for_topic(replica.config.compression_type, replica.config.max_message_bytes)
-        return BatchBuilder(compression=codec, size_bytes_max=BATCH_SIZE_BYTES_MAX, plain_size_bytes_max=plain_bytes)
+        codec, limit = codec_for_topic(replica.config.compression_type), replica.config.max_message_bytes
+        return BatchBuilder(compression=codec, size_bytes_max=BATCH_SIZE_BYTES_MAX, topic_bytes_max=limit)
 
 
 def _build(builder: BatchBuilder, producer: ProducerSequence) -> bytes:

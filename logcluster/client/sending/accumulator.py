@@ -13,7 +13,7 @@ Pure: time is passed as `now_ms`, and `sender` does the I/O. The rules for each 
   producer epoch at sequence 0, but only when all sent batches are resolved. A batch with an unknown outcome keeps its
   sequence until the broker responds; otherwise it could be written twice.
 - A batch of several records that is too large for its topic is split, which is handled like a gap. Later batches are
-  made smaller.
+  made smaller. A single record is rebuilt in the same way if its codec was chosen for another limit.
 - A batch behind a *certain* gap cannot have been written, whatever its own attempts suggested.
 - A queue belongs to a topic id, not to a name. When the topic is deleted, its waiting batches fail. A recreated topic
   gets new queues, which start at sequence 0 with an unused producer epoch. If it turns out to be the same topic, new
@@ -47,8 +47,8 @@ from logcluster.model.errors import (
 from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, SEQUENCE_MAX
 from logcluster.model.probes import probe
-from logcluster.record.builder import BatchBuilder
-from logcluster.record.compression import CodecChoice, Compression
+from logcluster.record.builder import NO_TOPIC_LIMIT, BatchBuilder
+from logcluster.record.compression import Compression
 
 PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 _RESETS_PER_BATCH_MAX: Final = 3
@@ -88,8 +88,8 @@ class Accumulator:
 
     def __init__(self, options: AccumulatorOptions) -> None:
         self.options = options
-        self.topic_codecs: dict[str, CodecChoice] = {}
-        """Kept up to date by the routes."""
+        self.topic_codecs: dict[str, tuple[Compression, int]] = {}
+        """The codec and the size limit of each topic. Kept up to date by the routes."""
         self.buffered_size_bytes = 0
         self.producer_id: int | None = None
         self.producer_epoch = 0
@@ -261,15 +261,15 @@ class PartitionQueue:
         self.close_batch()
         options = self._options
         if options.compression is None:  # a deleted topic has no codec
-            codec, plain_bytes = self._accumulator.topic_codecs.get(self.topic, (Compression.NONE, 0))
+            codec, topic_bytes_max = self._accumulator.topic_codecs.get(self.topic, (Compression.NONE, NO_TOPIC_LIMIT))
         else:
-            codec, plain_bytes = options.compression, 0
+            codec, topic_bytes_max = options.compression, NO_TOPIC_LIMIT
         batch = Batch(
             self.topic,
             self.partition,
             compression=codec,
-            plain_size_bytes_max=plain_bytes,
-            size_bytes_max=self._size_bytes_max,
+            topic_bytes_max=topic_bytes_max,
+            size_bytes_max=min(self._size_bytes_max, topic_bytes_max),
             created_ms=now_ms,
             deadline_ms=now_ms + options.delivery_timeout_ms,
         )
@@ -391,9 +391,8 @@ class PartitionQueue:
         if self.retired_for is not None:
             self._give_up(batch, self.retired_for)
             return False
-        if isinstance(error, MessageTooLarge) and batch.record_count > 1 and not batch.is_outcome_unknown:
+        if isinstance(error, MessageTooLarge) and not batch.is_outcome_unknown and self._split(batch, error):
             probe("client.batch.split")
-            self._split(batch, error)
             return True
         if self._options.is_idempotent and isinstance(
             error, OutOfOrderSequenceNumber | UnknownProducerId | InvalidProducerEpoch
@@ -483,21 +482,27 @@ class PartitionQueue:
             if not batch.is_outcome_unknown and (self._gap_order is None or batch.order < self._gap_order):
                 self._gap_order = batch.order
 
-    def _split(self, batch: Batch, error: LogClusterError) -> None:
-        """Put smaller batches in the place of one that the topic does not take."""
-        size_bytes = batch.builder.size_bytes
-        limit = str(error.facts.get("size_bytes_max", ""))
-        size_bytes_max = int(limit) if limit.isdecimal() and 0 < int(limit) < size_bytes else size_bytes // 2
+    def _split(self, batch: Batch, error: LogClusterError) -> bool:
+        """Replace a batch that is too large for its topic with smaller ones. Return whether that is possible."""
+        size_bytes, topic_bytes_max = batch.builder.size_bytes, batch.builder.topic_bytes_max
+        limit, size_bytes_max = str(error.facts.get("size_bytes_max", "")), size_bytes // 2
+        if limit.isdecimal() and 0 < int(limit) < size_bytes:
+            size_bytes_max = int(limit)
+            if self._options.compression is None:
+                topic_bytes_max = size_bytes_max
+        if batch.record_count == 1 and topic_bytes_max == batch.builder.topic_bytes_max:
+            return False
         self._size_bytes_max = min(self._size_bytes_max, size_bytes_max)
         if not self._is_transactional:
             self._leave_gap(batch)
         sequence = batch.base_sequence
-        for part in batch.split(size_bytes_max):
+        for part in batch.split(size_bytes_max, topic_bytes_max):
             if self._is_transactional:
                 part.producer_id, part.producer_epoch = batch.producer_id, batch.producer_epoch
                 part.base_sequence = sequence
                 sequence = (sequence + part.record_count) & SEQUENCE_MAX
             insort(self.retries, part, key=_by_order)
+        return True
 
     # Identity and sequence.
 

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import InvariantViolation
 from logcluster.record.batch import decode_records
-from logcluster.record.builder import BatchBuilder
+from logcluster.record.builder import NO_TOPIC_LIMIT, BatchBuilder
 from logcluster.record.compression import Compression
 
 
@@ -110,13 +110,13 @@ class Batch:
         size_bytes_max: int,
         created_ms: int,
         deadline_ms: int,
-        plain_size_bytes_max: int = 0,
+        topic_bytes_max: int = NO_TOPIC_LIMIT,
     ) -> None:
         self.topic = topic
         self.partition = partition
         self.compression = compression
         self.builder = BatchBuilder(
-            compression=compression, size_bytes_max=size_bytes_max, plain_size_bytes_max=plain_size_bytes_max
+            compression=compression, size_bytes_max=size_bytes_max, topic_bytes_max=topic_bytes_max
         )
         self.append = self.builder.append
         self.created_ms = created_ms
@@ -198,7 +198,7 @@ class Batch:
         if record_count is not None:
             self._final_count = record_count
 
-    def split(self, size_bytes_max: int) -> list[Batch]:
+    def split(self, size_bytes_max: int, topic_bytes_max: int) -> list[Batch]:
         """End this batch, which was certainly not written, in favour of smaller ones with the same records in order."""
         records = decode_records(self.builder.build(), check_crc=False)
         parts: list[Part] = []
@@ -211,7 +211,7 @@ class Batch:
                     self.topic,
                     self.partition,
                     compression=self.compression,
-                    plain_size_bytes_max=min(self.builder.plain_size_bytes_max, size_bytes_max),
+                    topic_bytes_max=topic_bytes_max,
                     size_bytes_max=size_bytes_max,
                     created_ms=self.created_ms,
                     deadline_ms=self.deadline_ms,

@@ -131,8 +131,9 @@ class Routes(dict[str, Route]):
 
     def _follow_settings(self, route: Route) -> None:
         compression, partitioner, size_bytes_max = self._metadata.cache.producer_defaults(route.topic)
-        self._accumulator.topic_codecs[route.topic] = codec_for_topic(
-            compression, size_bytes_max or MESSAGE_SIZE_BYTES_DEFAULT
+        self._accumulator.topic_codecs[route.topic] = (
+            codec_for_topic(compression),
+            size_bytes_max or MESSAGE_SIZE_BYTES_DEFAULT,
         )
         route.key_hash = key_hash_of(self._accumulator.options.partitioner or partitioner)
 

@@ -100,8 +100,8 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             default="producer",
             parse=choice("producer", "none", "gzip", "snappy", "lz4", "zstd"),
             description="Codec for logcluster's producers that do not choose one, for scheduled records, and for "
-            "records sent individually over gRPC. With `producer`, they compress only a batch that exceeds "
-            "max.message.bytes, with gzip. Batches are never recompressed.",
+            "records sent individually over gRPC. `producer` means none. A batch that would exceed "
+            "max.message.bytes gets gzip, or zstd if only that fits. Batches are never recompressed.",
         ),
         ConfigKey(
             name="delete.retention.ms",

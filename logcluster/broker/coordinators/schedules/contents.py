@@ -106,10 +106,11 @@ def pack(flight: Flight, contents: Iterable[bytes], timestamp_ms: int, config: T
         record = pb.Record.FromString(content)
         size_bytes += len(content)
         records.append((timestamp_ms, _key(record), _value(record), _headers(record)))
-    codec, plain_bytes = codec_for_topic(config.compression_type, config.max_message_bytes)
+    codec = codec_for_topic(config.compression_type)
     return build_batch(
         records,
-        compression=Compression.NONE if size_bytes <= max(plain_bytes, _PLAIN_SIZE_BYTES_MAX) else codec,
+        compression=Compression.NONE if size_bytes <= _PLAIN_SIZE_BYTES_MAX else codec,
+        topic_bytes_max=config.max_message_bytes,
         producer_id=flight.producer_id,
         producer_epoch=0,
         base_sequence=flight.base_sequence,
