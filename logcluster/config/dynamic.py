@@ -86,6 +86,12 @@ class TopicDefault(Setting):
         if len(text) > _TEXT_CHARACTERS_MAX:
             raise InvalidConfig(f"{self.name} = {shown(text)}: the value is too long", key=self.name)
         parse_value({self.name: key}, "cluster", self.name, text)
+        if key.name == "cleanup.policy" and key.canonical(text) != key.default:
+            raise InvalidConfig(
+                f"{self.name} must be delete: compacting every topic would remove unfinished jobs that share a key",
+                hint="set cleanup.policy on each topic that should be compacted",
+                key=self.name,
+            )
         return key.canonical(text)
 
 

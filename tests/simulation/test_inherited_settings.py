@@ -31,10 +31,10 @@ def test_a_default_deletes_only_from_the_topics_that_inherit_it():
         assert [(await client.admin.list_offsets(name, "earliest"))[0] for name in topics] == [1, 0, 0, 0]
         entry = (await client.admin.describe_config("plain"))["retention.ms"]
         assert (entry.value, entry.is_default, entry.has_cluster_default) == ("100", True, True)
-        await client.admin.create_topic("mqtt")
-        await client.admin.alter_settings({"log.cleanup.policy": "compact"})
-        assert await overrides(client, "mqtt") == {"cleanup.policy": "delete"}
+        await client.admin.alter_settings({"log.cleanup.policy": "delete"})
         for values, broker_id, text in (
+            ({"log.cleanup.policy": "compact"}, None, "unfinished jobs"),
+            ({"log.cleanup.policy": "delete,compact"}, None, "unfinished jobs"),
             ({"log.retention.ms": 5}, 1, "same on all nodes"),
             ({"log.retention.ms": "7d"}, None, "7d is 604800000"),
             ({"log.retention.hours": 5}, None, "use log.retention.ms"),
@@ -66,6 +66,24 @@ def test_a_restore_keeps_its_records_under_other_defaults(tmp_path, monkeypatch,
     if case == "hidden defaults":
         monkeypatch.setattr(targets, "read_topic_defaults", mock.AsyncMock(side_effect=ClusterAuthorizationFailed()))
     expected = play(source)
+    play(target, seed=2)
+
+
+def test_a_backup_of_dead_letters_omits_the_defaults_that_they_do_not_inherit(tmp_path):
+    async def script(world, client):
+        await client.admin.alter_settings({"log.retention.ms": 100, **FREQUENT})
+        await client.admin.create_topic("failed", partitions=1)
+        await client.admin.alter_group_config("g", {"queue.dead.letter.topic": "failed"})
+        await send(client, "failed", [b"1"])
+        await world.sleep_ms(2_000)
+        await create_backup(client, folder(tmp_path))
+
+    async def target(world, client):
+        await restore_backup(client, folder(tmp_path), topics=["failed"])
+        assert await overrides(client, "failed") == {}
+        assert (await client.admin.list_offsets("failed", "earliest"))[0] == 0
+
+    play(script)
     play(target, seed=2)
 
 

@@ -228,8 +228,7 @@ class LogTopics:
 
     async def _create(self, names: list[str]) -> None:
         partitions = self._environment.settings().partitions
-        # Retention waits for the sessions, but compaction would not, so the policy is not inherited.
-        config = {"cleanup.policy": "delete", "max.message.bytes": str(MESSAGE_BYTES_MAX)}
+        config = {"max.message.bytes": str(MESSAGE_BYTES_MAX)}
         topics = tuple(NewTopic(name=name, partitions=partitions, config=config) for name in names)
         for result in cast(tuple[TopicResult, ...], await self._admin.change(THIS_NODE, CreateTopics(topics=topics))):
             if result.error is not None and not isinstance(result.error, TopicAlreadyExists):

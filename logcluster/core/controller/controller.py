@@ -249,7 +249,7 @@ class Controller:
         """Change the settings of nodes or of a group."""
         if isinstance(request, AlterSettings):
             return alter_settings(request, self.state.image, self._topics.partition_changes, index=index)
-        return alter_group_config(request, self.state.image)
+        return alter_group_config(request, self.state.image, self._topics.partition_changes)
 
     def preparing(self, request: CreateTopics) -> Steps[PreparedTopics]:
         """Decide a request as `handle` does, in pieces; `add_topics` makes it happen."""

@@ -46,6 +46,7 @@ class PreparedTopics:
             and self.share.admits(self.created.image, image)
             and image.feature_level == self.basis.feature_level
             and image.topic_defaults == self.basis.topic_defaults
+            and not self.created.image.topic_ids.keys() & (image.dead_letter_topics ^ self.basis.dead_letter_topics)
             and not self.created.image.topic_ids.keys() & image.topic_ids.keys()
             and handovers_of(image) == handovers_of(self.basis)
             and has_standby_source(image, self.if_standby_source)
@@ -57,7 +58,9 @@ def prepare(request: CreateTopics, topics: Topics, state: ControllerState) -> St
     """Decide a request, and make the topics that it creates; the state stays as it is."""
     basis = state.image
     result = yield from topics.creating(request)
-    draft = MetadataDraft(replace(EMPTY, node_settings=basis.node_settings))
+    draft = MetadataDraft(
+        replace(EMPTY, node_settings=basis.node_settings, dead_letter_topics=basis.dead_letter_topics)
+    )
     for number, record in enumerate(result.records, 1):
         draft.apply(record)
         if number % PARTITIONS_PER_STEP == 0:

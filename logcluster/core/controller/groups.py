@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from logcluster.core.controller.requests import AlterGroupConfig, Result
+from logcluster.core.controller.topic_defaults import PartitionChanges, with_consequences
 from logcluster.core.controller.user_shares import SETTINGS_BYTES_MAX, settings_refusal
 from logcluster.core.metadata.config_keys import config_changes
 from logcluster.core.metadata.group_config import (
@@ -21,7 +22,7 @@ from logcluster.model.names import check_group_id
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
 
 
-def alter_group_config(request: AlterGroupConfig, image: MetadataImage) -> Result:
+def alter_group_config(request: AlterGroupConfig, image: MetadataImage, partition_changes: PartitionChanges) -> Result:
     """Set and unset overrides.
 
     Raises:
@@ -57,7 +58,8 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage) -> Resul
         )
     if (owner := _owner_after(request, changes, image)) != image.group_config(group).get(OWNER_KEY):
         changes[OWNER_KEY] = owner
-    records = tuple(GroupConfigRecord(group=group, key=key, value=value) for key, value in changes.items())
+    written = tuple(GroupConfigRecord(group=group, key=key, value=value) for key, value in changes.items())
+    records = with_consequences(written, image, partition_changes) if image.topic_defaults else written
     return Result(records=() if request.validate_only else records, response=None)
 
 

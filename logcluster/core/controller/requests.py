@@ -326,8 +326,6 @@ class AlterSettings:
     validate_only: bool = False
     voter_ids: tuple[int, ...] = ()
     """Filled in by the active controller, because a dedicated controller is not in the metadata."""
-    mqtt_topics: tuple[str, ...] = ()
-    """The topics that store MQTT messages. Filled in by the active controller from its settings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from logcluster.core.controller.requests import AlterSettings, AlterSettingsResult, Result
-from logcluster.core.controller.topic_defaults import PartitionChanges, consequences_of_defaults
+from logcluster.core.controller.topic_defaults import PartitionChanges, with_consequences
 from logcluster.core.metadata.feature_levels import NODE_SETTINGS_LEVEL, TOPIC_DEFAULTS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.records import MetadataRecord, NodeSettingRecord
-from logcluster.core.metadata.topic_defaults import TOPIC_KEYS, defaults_in
+from logcluster.core.metadata.records import NodeSettingRecord
+from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from logcluster.model.errors import NotFound
 
 
@@ -19,7 +19,7 @@ def alter_settings(
     Raises:
         UnsupportedVersion: a value is to be set, but not every node supports dynamic settings.
         NotFound: there is no such node.
-        InvalidConfig: see `consequences_of_defaults`.
+        InvalidConfig: see `with_consequences`.
     """
     node_id, stored = request.node_id, image.settings_of(request.node_id)
     if request.set_values.keys() & TOPIC_KEYS.keys():
@@ -32,14 +32,8 @@ def alter_settings(
         raise NotFound(f"node {node_id} is not part of the cluster", hint=f"nodes: {', '.join(map(str, node_ids))}")
     changes: dict[str, str | None] = {key: text for key, text in request.set_values.items() if stored.get(key) != text}
     changes.update((key, None) for key in request.unset_keys if key in stored)
-    records: list[MetadataRecord] = [
-        NodeSettingRecord(node_id=node_id, key=key, value=changes[key]) for key in sorted(changes)
-    ]
-    if node_id is None:
-        after = defaults_in({key: text for key, text in {**stored, **changes}.items() if text is not None})
-        records += consequences_of_defaults(
-            image, after, mqtt_topics=request.mqtt_topics, partition_changes=partition_changes
-        )
+    written = tuple(NodeSettingRecord(node_id=node_id, key=key, value=changes[key]) for key in sorted(changes))
+    records = with_consequences(written, image, partition_changes)
     if request.validate_only or not records:
         return Result(records=(), response=AlterSettingsResult(metadata_offset=image.offset))
-    return Result(records=tuple(records), response=AlterSettingsResult(metadata_offset=index))
+    return Result(records=records, response=AlterSettingsResult(metadata_offset=index))

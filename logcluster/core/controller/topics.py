@@ -52,7 +52,6 @@ from logcluster.core.metadata.topic_config import (
     settings_of_internal_topics,
     validate_overrides,
 )
-from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, protecting_overrides, settings_under
 from logcluster.model.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -185,16 +184,13 @@ class Topics:
         validate_overrides(topic.config, feature_level=feature_level)
         check_queue_settings(topic.config)
         check_flush_settings(topic.config)
-        overrides, defaults = dict(topic.config), self._state.image.topic_defaults
-        if defaults and self._state.image.is_dead_letter_topic(topic.name):
-            overrides |= protecting_overrides(topic.name, overrides, before=NO_DEFAULTS, after=defaults)
-        config = settings_under(defaults, topic.name, overrides)
+        config = self._state.image.settings_with(topic.name, topic.config)
         check_tiering_settings(config)
         if config.remote_storage_enable:
             self._require_object_store()
         if is_internal(topic.name):
             return {**topic.config, **settings_of_internal_topics(feature_level)}
-        return overrides
+        return dict(topic.config)
 
     def _require_object_store(self) -> None:
         if self._sessions.lack_object_store(self._state.image.brokers):
@@ -429,7 +425,7 @@ class Topics:
             raise settings_refusal("topic", topic.owner)
         check_queue_settings(after)
         check_flush_settings(after)
-        settings = settings_under(self._state.image.topic_defaults, topic.name, after)
+        settings = self._state.image.settings_with(topic.name, after)
         if request.catalog_epoch is None:  # a queue's definition must not fail over an operator's local retention
             self._check_tiering(topic, settings)
         records += self.partition_changes(topic, settings, changes.keys())

@@ -19,7 +19,7 @@ from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
 from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
-from logcluster.core.metadata.group_config import OWNER_KEY, group_config_bytes
+from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     BalanceRecord,
@@ -108,6 +108,7 @@ class MetadataImage:
     `feature_level` says which kinds of records and settings may be written (see `feature_levels`).
     `group_configs` has the groups with settings that differ from the defaults, and only those settings.
     `group_bytes_by_owner` is derived from it: the total of `group_config_bytes` for each owner.
+    `dead_letter_topics` is derived from it too: the topics that groups name, whether or not they exist.
     `node_settings` has the dynamic values of node settings by node ID, and the cluster-wide ones under None.
     """
 
@@ -122,6 +123,7 @@ class MetadataImage:
     feature_level: int = 1
     group_configs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     group_bytes_by_owner: Mapping[str, int] = field(default_factory=dict)
+    dead_letter_topics: frozenset[str] = frozenset()
     rights: RightsImage = field(default_factory=RightsImage)
     balance: BalanceIntents = field(default_factory=BalanceIntents)
     node_settings: Mapping[int | None, Mapping[str, str]] = field(default_factory=dict)
@@ -135,10 +137,17 @@ class MetadataImage:
         """The cluster-wide defaults, by the names of the topic settings."""
         return defaults_in(self.settings_of(None))
 
+    def inherited_by(self, name: str, overrides: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the defaults that a topic with these overrides would inherit."""
+        return inherited_values(name, overrides, self.topic_defaults, self.dead_letter_topics)
+
+    def settings_with(self, name: str, overrides: Mapping[str, str]) -> TopicConfig:
+        """Return the settings that a topic with these overrides would have."""
+        return TopicConfig.of_topic(name, {**self.inherited_by(name, overrides), **overrides})
+
     def is_dead_letter_topic(self, name: str) -> bool:
         """Whether a topic of this name takes the dead letters of some group, by default or by its settings."""
-        named = (config.get("queue.dead.letter.topic") for config in self.group_configs.values())
-        return name.startswith(DEAD_LETTER_TOPICS) or name in named
+        return name.startswith(DEAD_LETTER_TOPICS) or name in self.dead_letter_topics
 
     def group_config(self, group: str) -> Mapping[str, str]:
         """What differs from the defaults in the settings of a group, be there one or not."""
@@ -325,14 +334,14 @@ class _TopicDraft:
     remote_logs: ChunkedMapDraft[RemoteLog]
     owner: str
 
-    def build(self, defaults: Mapping[str, str]) -> TopicImage:
+    def build(self, defaults: Mapping[str, str], letter_topics: frozenset[str]) -> TopicImage:
         return TopicImage(
             name=self.name,
             owner=self.owner,
             topic_id=self.topic_id,
             partitions=ChunkedMap.of(self.partitions),
             config=self.config,
-            inherited=inherited_values(self.name, self.config, defaults),
+            inherited=inherited_values(self.name, self.config, defaults, letter_topics),
             remote_logs=ChunkedMap.of(self.remote_logs),
         )
 
@@ -382,6 +391,7 @@ class MetadataDraft:
         self._deleted: dict[TopicId, None] | None = None
         self._group_configs: dict[str, Mapping[str, str]] | None = None
         self._group_bytes: dict[str, int] = {}
+        self._changes_letter_topics = False
         self._node_settings = base.node_settings
         self._balance = base.balance
         self._rights: RightsDraft | None = None
@@ -420,12 +430,16 @@ class MetadataDraft:
         """The image after the batch, and what it changed; once."""
         base, changes = self._base, self._changes
         defaults = defaults_in(self._node_settings.get(None, _NO_CONFIG))
-        if defaults != base.topic_defaults:
-            self._inherit(defaults)
+        letter_topics = base.dead_letter_topics
+        if self._changes_letter_topics and self._group_configs is not None:
+            named = (config.get(DEAD_LETTER_TOPIC_KEY) for config in self._group_configs.values())
+            letter_topics = frozenset(filter(None, named))
+        if defaults != base.topic_defaults or (defaults and self._changes_letter_topics):
+            self._inherit(defaults, letter_topics)
         if self._drafts:
             topics = self._writable_topics()
             for topic_id, draft in self._drafts.items():
-                topics[topic_id] = draft.build(defaults)
+                topics[topic_id] = draft.build(defaults, letter_topics)
         image = MetadataImage(
             offset=offset,
             term=term,
@@ -438,6 +452,7 @@ class MetadataDraft:
             feature_level=self._feature_level,
             group_configs=base.group_configs if self._group_configs is None else self._group_configs,
             group_bytes_by_owner=base.group_bytes_by_owner if self._group_configs is None else self._group_bytes,
+            dead_letter_topics=letter_topics,
             rights=base.rights if self._rights is None else self._rights.build(),
             node_settings=self._node_settings,
             balance=self._balance,
@@ -460,10 +475,10 @@ class MetadataDraft:
         image, _ = self.build(offset=offset, term=term)
         return replace(image, deleted_topic_ids=dict.fromkeys(deleted_topic_ids))
 
-    def _inherit(self, defaults: Mapping[str, str]) -> None:
+    def _inherit(self, defaults: Mapping[str, str], letter_topics: frozenset[str]) -> None:
         topics = self._writable_topics()
         for topic_id, topic in topics.items():
-            if (inherited := inherited_values(topic.name, topic.config, defaults)) != topic.inherited:
+            if (inherited := inherited_values(topic.name, topic.config, defaults, letter_topics)) != topic.inherited:
                 topics[topic_id] = replace(topic, inherited=inherited)
                 self._changes.configs[topic_id] = None
 
@@ -589,7 +604,7 @@ class MetadataDraft:
         while len(self._deleted) > DELETED_TOPIC_IDS_REMEMBERED_MAX:
             del self._deleted[next(iter(self._deleted))]
         self._changes.forget(topic_id)
-        self._changes.removed.append(draft.build(self._base.topic_defaults))
+        self._changes.removed.append(draft.build(self._base.topic_defaults, self._base.dead_letter_topics))
 
     def _change_config(self, record: ConfigRecord | GroupConfigRecord) -> None:
         if isinstance(record, GroupConfigRecord):
@@ -616,6 +631,7 @@ class MetadataDraft:
         else:
             config[record.key] = record.value
         self._count_group(config, 1)
+        self._changes_letter_topics |= record.key == DEAD_LETTER_TOPIC_KEY
         if config:
             self._group_configs[record.group] = config
         if self._notes_changes:

@@ -8,10 +8,10 @@ by the names of the topic settings.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 from typing import Final
 
-from logcluster.core.metadata.topic_config import CONFIG_KEYS, QUEUE_GROUP_KEY, TopicConfig
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, QUEUE_GROUP_KEY
 from logcluster.model.internal_topics import SCHEMAS_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.names import DEAD_LETTER_TOPICS
 
@@ -50,7 +50,9 @@ def defaults_in(cluster_settings: Mapping[str, str]) -> Mapping[str, str]:
     return {TOPIC_KEYS[name]: text for name, text in cluster_settings.items() if name in TOPIC_KEYS}
 
 
-def inherited_values(name: str, overrides: Mapping[str, str], defaults: Mapping[str, str]) -> Mapping[str, str]:
+def inherited_values(
+    name: str, overrides: Mapping[str, str], defaults: Mapping[str, str], dead_letter_topics: Container[str] = ()
+) -> Mapping[str, str]:
     """Return the defaults that apply to a topic wherever it has no override.
 
     Internal topics inherit only a higher `min.insync.replicas`. Queues, dead letters and the state of our applications
@@ -60,21 +62,17 @@ def inherited_values(name: str, overrides: Mapping[str, str], defaults: Mapping[
         return NO_DEFAULTS
     if is_internal(name):
         defaults = {key: text for key, text in defaults.items() if key == "min.insync.replicas"}
-    elif not holds_state(name, overrides):
+    elif not holds_state(name, overrides, dead_letter_topics):
         return defaults
     return {key: text for key, text in defaults.items() if _is_as_safe(key, text, CONFIG_KEYS[key].default)}
 
 
-def settings_under(defaults: Mapping[str, str], name: str, overrides: Mapping[str, str]) -> TopicConfig:
-    """Return the settings in effect for a topic in a cluster with these defaults."""
-    return TopicConfig.of_topic(name, {**inherited_values(name, overrides, defaults), **overrides})
-
-
-def holds_state(name: str, overrides: Mapping[str, str]) -> bool:
+def holds_state(name: str, overrides: Mapping[str, str], dead_letter_topics: Container[str]) -> bool:
     """Whether a topic is a queue, has dead letters, or belongs to one of our applications."""
     return (
         bool(overrides.get(QUEUE_GROUP_KEY))
         or name.startswith(DEAD_LETTER_TOPICS)
+        or name in dead_letter_topics
         or name in (SCHEMAS_TOPIC, STANDBY_JOURNAL_TOPIC)
     )
 

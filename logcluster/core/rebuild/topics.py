@@ -15,7 +15,7 @@ from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import settings_of_internal_topics
-from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, protecting_overrides, settings_under
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, protecting_overrides
 from logcluster.core.rebuild.partitions import PartitionOutcome, PartitionPlan, plan_partition
 from logcluster.core.rebuild.reports import BrokerReport, LogReport
 from logcluster.model.errors import InvalidRequest
@@ -94,7 +94,7 @@ def plan_topics(
             config = dict(known.config)
             if count > len(known.partitions):
                 plan.extended[name] = count
-        settings = settings_under(image.topic_defaults, name, config)
+        settings = image.settings_with(name, config)
         if settings.unclean_leader_election_enable:
             value = "false" if _UNCLEAN_ELECTIONS in image.topic_defaults else None
             plan.records.append(ConfigRecord(topic=name, key=_UNCLEAN_ELECTIONS, value=value))

@@ -1,5 +1,7 @@
 """Cluster-wide topic defaults: which topics inherit them, and which are protected from them."""
 
+from itertools import permutations
+
 import pytest
 from support.core.controller_bench import Bench
 
@@ -18,7 +20,6 @@ from logcluster.model.steps import run_all
 from logcluster.wire.records import decode_snapshot, encode_snapshot
 
 HARSH = {
-    "log.cleanup.policy": "compact,delete",
     "log.cleaner.delete.retention.ms": "0",
     "log.message.timestamp.before.max.ms": "0",
     "log.message.timestamp.type": "LogAppendTime",
@@ -28,6 +29,7 @@ HARSH = {
     "min.insync.replicas": "1",
     "unclean.leader.election.enable": "true",
 }
+NAME_LETTERS = AlterGroupConfig(group="g", set_values={"queue.dead.letter.topic": "t"})
 
 
 def cluster(feature_level=4):
@@ -87,6 +89,30 @@ def test_no_default_endangers_state(name, config):
     assert settings(earlier, name) == create(later, name, config) == expected
 
 
+@pytest.mark.parametrize(
+    "requests",
+    list(permutations([CreateTopics(topics=(NewTopic(name="t"),)), NAME_LETTERS, AlterSettings(set_values=HARSH)])),
+)
+def test_dead_letters_are_protected_in_any_order_and_without_overrides(requests):
+    bench = cluster()
+    expected = create(bench, "other", {})
+    for request in requests:
+        bench.do(request)
+    assert (settings(bench), bench.image.topic_by_name("t").config) == (expected, {})
+    assert decode_snapshot(encode_snapshot(bench.image), offset=bench.index, term=1).topics == bench.image.topics
+    bench.do(AlterGroupConfig(group="g", set_values={"queue.dead.letter.topic": "next"}))
+    assert settings(bench) == expected
+
+
+def test_a_dead_letter_topic_that_is_created_in_steps_is_protected():
+    bench, request = cluster(), CreateTopics(topics=(NewTopic(name="t"),))
+    bench.do(AlterSettings(set_values=HARSH))
+    prepared = run_all(bench.controller.preparing(request))
+    bench.do(NAME_LETTERS)
+    assert not prepared.is_current(bench.controller.state)
+    assert not run_all(bench.controller.preparing(request)).created.image.topic_by_name("t").inherited
+
+
 def test_a_queue_inherits_safer_values_and_keeps_its_retention():
     bench = cluster()
     bench.do(AlterSettings(set_values={"log.retention.ms": "-1", "min.insync.replicas": "3"}))
@@ -116,14 +142,11 @@ def test_a_copy_has_the_settings_of_its_original_under_any_defaults():
     assert "retention.bytes" not in overrides
 
 
-def test_mqtt_and_tiered_topics_are_not_compacted():
+def test_a_default_must_not_contradict_a_tiered_topic():
     bench = cluster()
-    for name in ("mqtt", "tiered", "t"):
-        create(bench, name, {})
+    create(bench, "tiered", {})
     tiered = {"remote.storage.enable": "true", "local.retention.ms": "10"}
     bench.do_records([ConfigRecord(topic="tiered", key=key, value=value) for key, value in tiered.items()])
-    bench.do(AlterSettings(set_values={"log.cleanup.policy": "compact"}, mqtt_topics=("mqtt",)))
-    assert [settings(bench, name).is_compacted for name in ("mqtt", "tiered", "t")] == [False, False, True]
     with pytest.raises(InvalidConfig, match=r"topic 'tiered': local\.retention\.ms=10 exceeds"):
         bench.do(AlterSettings(set_values={"log.retention.ms": "9"}))
 

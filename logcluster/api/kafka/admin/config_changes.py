@@ -38,7 +38,7 @@ def changes_of(edits: Iterable[Edit], names: SettingNames, overrides: Mapping[st
     """What operations change.
 
     Args:
-        overrides: what is set or inherited at present.
+        overrides: what is set at present.
 
     Raises:
         InvalidRequest: a setting stands there twice, lacks its value, or the operation is unknown.

@@ -213,8 +213,7 @@ class ConfigRequests:
                 check_topic_name(name)
                 topic = image.topic_by_name(name)
                 overrides = {} if topic is None else topic.config
-                current = {} if topic is None else {**topic.inherited, **overrides}
-                changes = changes_of(edits(asked, overrides), OF_TOPICS, current)
+                changes = changes_of(edits(asked, overrides), OF_TOPICS, overrides)
                 values = storable_values(changes.set_values, overrides, feature_level=image.feature_level)
                 return AlterTopicConfig(
                     topic=name, set_values=values, unset_keys=changes.unset_keys, validate_only=validate_only

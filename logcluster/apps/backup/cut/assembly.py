@@ -11,10 +11,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.records import (
     ClusterRecord,
     ConfigRecord,
     FeatureLevelRecord,
+    GroupConfigRecord,
     MetadataRecord,
     NodeSettingRecord,
     PartitionRecord,
@@ -91,6 +93,7 @@ class CutAssembly:
         self._topics: dict[str, _Topic] = {}
         self._by_id: dict[TopicId, _Topic] = {}
         self._defaults: dict[str, str] = {}
+        self._letter_topics: set[str] = set()
 
     def add(self, record: MetadataRecord) -> None:
         """Take the next record.
@@ -115,6 +118,8 @@ class CutAssembly:
                 topic.reports[record.partition] = self._reports.get((key, record.leader_epoch))
             case ConfigRecord() if record.value is not None:
                 self._topics[record.topic].config[record.key] = record.value
+            case GroupConfigRecord() if record.key == DEAD_LETTER_TOPIC_KEY and record.value:
+                self._letter_topics.add(record.value)
             case NodeSettingRecord(node_id=None) if record.value is not None:
                 self._defaults |= defaults_in({record.key: record.value})
 
@@ -148,7 +153,7 @@ class CutAssembly:
                 self.left_out.append(name)
             else:
                 reports = _all_reports(name, topic)
-                values = {**inherited_values(name, topic.config, self._defaults), **topic.config}
+                values = {**inherited_values(name, topic.config, self._defaults, self._letter_topics), **topic.config}
                 topics.append(
                     CutTopic(
                         name=name,

@@ -45,7 +45,7 @@ from logcluster.core.metadata.feature_levels import TOPIC_OWNERS_LEVEL
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, HIDDEN_KEYS, keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import STORED_KEYS
-from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, inherited_values
+from logcluster.core.metadata.topic_defaults import NO_DEFAULTS
 from logcluster.model.caller import NODE_USER, Caller
 from logcluster.model.errors import (
     InvalidConfig,
@@ -223,7 +223,7 @@ class AdminRequests:
 
     def new_topic_config(self, name: str, config: Mapping[str, str]) -> list[ConfigValue]:
         """All settings that a topic would have that is made with `config`, by key."""
-        return _config_values(STORED_KEYS, config, inherited_values(name, config, self._loader.image.topic_defaults))
+        return _config_values(STORED_KEYS, config, self._loader.image.inherited_by(name, config))
 
     def group_config(self, caller: Caller, group: str) -> list[ConfigValue]:
         """All settings of a group by key, be there one or not.

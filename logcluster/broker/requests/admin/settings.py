@@ -20,9 +20,8 @@ from logcluster.broker.requests.admin.operation import (
 )
 from logcluster.broker.requests.admin.retries import RESEND
 from logcluster.broker.requests.audit import AuditRecord
-from logcluster.config.dynamic import HIDDEN, check_change, named_settings, public_text, resolve
+from logcluster.config.dynamic import HIDDEN, check_change, named_settings, public_text
 from logcluster.core.controller.requests import AlterSettings, AlterSettingsResult
-from logcluster.core.mqtt.topics import TopicMap
 from logcluster.model.errors import NotController
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
 
@@ -65,11 +64,7 @@ async def _alter(controller: ActiveController, request: AlterSettings) -> AlterS
         set_values=request.set_values,
         unset_keys=frozenset(request.unset_keys),
     )
-    mqtt = resolve(controller.config, cluster={**active.image.settings_of(None), **texts}, own={}).config.mqtt
-    mqtt_topics = tuple(TopicMap.parse(mqtt.default_topic, mqtt.topics).topics)
-    result = await driver.submit_nowait(
-        replace(request, set_values=texts, voter_ids=driver.voter_ids, mqtt_topics=mqtt_topics)
-    )
+    result = await driver.submit_nowait(replace(request, set_values=texts, voter_ids=driver.voter_ids))
     assert isinstance(result, AlterSettingsResult)
     return result
 

@@ -393,7 +393,7 @@ async def test_topic_defaults_have_kafkas_sources_and_synonyms() -> None:
     cluster: Any = configured.cluster
     cluster.controller, cluster.committed, cluster.voter_ids = cluster, cluster.image, ()
     cluster.submit_nowait, cluster.requests._settings = cluster.submit, SimpleNamespace(static=CONFIG)
-    defaults = {"log.retention.ms": "9", "compression.type": "uncompressed", "log.cleanup.policy": "compact"}
+    defaults = {"log.retention.ms": "9", "compression.type": "uncompressed", "log.cleanup.policy": "delete"}
     edits = [(name, Change.SET, value) for name, value in defaults.items()]
     assert await configured.alter(*edits, kind=Resource.BROKER, name="1") == 40
     assert await configured.alter(*edits, kind=Resource.BROKER, name="") == 0
@@ -406,10 +406,7 @@ async def test_topic_defaults_have_kafkas_sources_and_synonyms() -> None:
 
     inherited = [("log.retention.ms", "9", 3), ("log.retention.ms", "604800000", 5)]
     assert await synonyms("retention.ms") == [("retention.ms", "5", 1), *inherited]
-    assert (
-        await configured.alter(("retention.ms", Change.DELETE, None), ("cleanup.policy", Change.APPEND, "delete")) == 0
-    )
-    assert configured.overrides == {"cleanup.policy": "compact,delete"}
+    assert await configured.alter(("retention.ms", Change.DELETE, None)) == 0
     assert await synonyms("retention.ms") == await synonyms("log.retention.ms", "1", Resource.BROKER) == inherited
     assert await configured.replace(kind=Resource.BROKER, name="") == 0
     assert await synonyms("retention.ms") == inherited[1:]
