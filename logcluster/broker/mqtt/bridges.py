@@ -111,7 +111,8 @@ class Reconciliation:
         """Remember the changes that may leave the inbox before `read_changes`."""
         for _, _, entry in packets:
             if entry is not None and entry[0] & RETAIN_FLAG:
-                key = digest(entry_topic(entry))
+                key = digest(topic := entry_topic(entry))
+                self.replay.supersede(topic)
                 if key not in self._delivered and self._reserve(DIGEST_BYTES):
                     self._delivered.add(key)
 

@@ -18,8 +18,8 @@ from logcluster.core.mqtt.topics import is_bridge_state
 
 TOPIC_BYTES: Final = 240
 DIGEST_BYTES: Final = 100
-FIRST_GAP_MAX: Final = 8_192
-"""The packet IDs that a bridge may use for its filters, between its state and its first message."""
+GAP_MAX: Final = 8_192
+"""The packet IDs that a bridge may skip between new messages, for example for its filters."""
 
 
 def digest(data: bytes) -> int:
@@ -34,6 +34,7 @@ class _Topic:
     sent: int | None = None
     is_replayed: bool = False
     had_queued_copy: bool = False
+    is_superseded: bool = False
 
 
 class Replay:
@@ -51,7 +52,7 @@ class Replay:
         self._reserve = reserve
         self._topics: dict[bytes, _Topic] = {}
         self._changed: set[int] = set()
-        self._last_id = self._position = 0
+        self._state_id = self._position = 0
 
     def _topic(self, name: bytes) -> _Topic | None:
         if name not in self._topics and self._reserve(TOPIC_BYTES + len(name)):
@@ -68,6 +69,11 @@ class Replay:
         """Note the topics with a change that the bridge did not have when it connected."""
         self._changed.update(one for one in digests if one not in self._changed and self._reserve(DIGEST_BYTES))
 
+    def supersede(self, name: bytes) -> None:
+        """Note that the bridge is being sent a newer value."""
+        if (topic := self._topics.get(name)) is not None:
+            topic.is_superseded = True
+
     def is_missing(self, name: bytes) -> bool:
         """Whether the bridge has neither sent a value for a topic nor is about to get one."""
         return self._topics[name].sent is None and digest(name) not in self._changed
@@ -76,7 +82,7 @@ class Replay:
         """Return what to publish: nothing for an echo, and without the retain flag what must not replace a value."""
         name = publication.topic
         if is_bridge_state(name):
-            self._last_id = self._last_id or packet_id
+            self._state_id = self._state_id or packet_id
             return publication
         is_queued = publication.qos > 0 and self._is_queued(packet_id)
         self.is_active |= is_queued
@@ -86,29 +92,32 @@ class Replay:
         if (topic := self._topic(name)) is None:
             return unretained if is_changed else publication
         value = digest(publication.payload)
-        is_repeated, topic.sent = value == topic.sent, value
+        is_first, is_repeated, topic.sent = topic.sent is None, value == topic.sent, value
         if not is_queued and (topic.is_replayed or not publication.payload):
             topic.is_replayed = True
             if is_changed and is_repeated and value != topic.value:  # overlapping filters have a replay each
-                return unretained
+                return None
         else:
             is_overtaken, self.is_active = topic.is_replayed, True
             topic.is_replayed |= not is_queued
             if publication.payload and (is_repeated or value == topic.value):
                 # Only one attempt to connect is certain. Further copies may come from a device that repeats itself.
-                is_in_doubt = is_queued and topic.had_queued_copy
+                is_in_doubt = is_queued and topic.had_queued_copy and not (is_changed or topic.is_superseded)
                 topic.had_queued_copy |= is_queued
                 return unretained if is_in_doubt else None
             if is_changed or is_overtaken:
-                return unretained if publication.qos else None  # QoS 0 is not queued, so this is the replay
+                # Subscribers must not get the value that the cluster has replaced. QoS 0 is never queued.
+                is_replaced = not publication.qos or (is_first and publication.payload)
+                return None if is_replaced else unretained
         topic.value = value
         return publication
 
     def _is_queued(self, packet_id: int) -> bool:
-        if not self._last_id:
+        if not self._state_id:
             return False
-        step = (packet_id - self._last_id) % PACKET_ID_MAX
-        if step > (PACKET_ID_MAX // 2 if self._position else FIRST_GAP_MAX):
-            step -= PACKET_ID_MAX
-        self._last_id, self._position = packet_id, self._position + step
-        return self._position < 0
+        # Queued and new messages can alternate, and a new one can overtake a whole replay.
+        position = (packet_id - self._state_id) % PACKET_ID_MAX
+        if position > max(self._position, min(len(self._topics), PACKET_ID_MAX // 4)) + GAP_MAX:
+            return True
+        self._position = max(self._position, position)
+        return False
