@@ -267,7 +267,7 @@ SCENARIOS: Final = (
         expected=frozenset({"duplicate"}),
         play=_overload,
         options=_OPTIONS,
-        patch=Patch(Edit(errors.produce_error_code, "if not error.retriable or", "if True or")),
+        patch=Patch(Edit(errors.produce_error_code, "_PRODUCE_CODES(error, version)", "error_code(error)")),
     ),
     Scenario(
         name="commit-of-earlier-generation",

@@ -31,7 +31,7 @@ for line in sys.stdin:
 @pytest.fixture
 def kind(monkeypatch: pytest.MonkeyPatch) -> str:
     made = ForeignKind("fake", lambda _: (sys.executable, "-c", PROGRAM))
-    monkeypatch.setattr(conversation, "KINDS", {"fake": made})
+    monkeypatch.setattr(conversation, "ALL_VERSIONS", {"fake": made})
     return "fake"
 
 

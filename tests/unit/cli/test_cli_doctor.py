@@ -111,7 +111,7 @@ class Work:
         self.dead_letters = SimpleNamespace(groups=self._letters)
 
     async def _config(self, _topic: str) -> dict[str, SimpleNamespace]:
-        return {"retention.ms": SimpleNamespace(is_default=False)}
+        return dict.fromkeys(("retention.ms", "retention.bytes"), SimpleNamespace(is_default=False))
 
     async def _balance(self) -> BalanceStatus:
         return self.balance

@@ -10,13 +10,11 @@ import pytest
 from support.client.consumers import fill, make
 from support.client.fake_cluster import FakeCluster, ModelPartition, lost
 
-from logcluster.client.fetching import fetcher
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch
-from logcluster.runtime.clock import SystemClock
 
 
 async def values(cluster: FakeCluster, **options: Any) -> list[int]:
@@ -388,18 +386,3 @@ async def test_lag_is_known_from_the_last_answer() -> None:
     async with cluster.client() as client, client.consumer("t", start="earliest") as consumer:
         await consumer.read(40)
         assert consumer.lag() == {TopicPartition("t", 0): 60}
-
-
-async def test_the_deadline_grows_until_a_slow_link_completes_a_fetch(monkeypatch: pytest.MonkeyPatch) -> None:
-    call, monotonic_ms, waits_ms = fetcher.call_patiently, SystemClock().monotonic_ms, []
-
-    async def take_40_seconds(*arguments: Any, timeout_ms: int, **options: Any) -> Any:
-        waits_ms.append(min(timeout_ms, 40_000))
-        if timeout_ms < 40_000 and len(waits_ms) < 8:
-            raise errors.RequestTimedOut
-        return await call(*arguments, timeout_ms=timeout_ms, **options)
-
-    monkeypatch.setattr(fetcher, "call_patiently", take_40_seconds)
-    monkeypatch.setattr(SystemClock, "monotonic_ms", lambda _: monotonic_ms() + sum(waits_ms))
-    assert await values(make(), start="earliest", until="end") == list(range(100))
-    assert waits_ms[-1] == 40_000

@@ -89,7 +89,7 @@ class ManagementApi:
         """Answer a request for which there is no handler."""
 
         async def refuse(_call: Call, **_path: object) -> Response:
-            reason = "logcluster does not support this part of the management API"
+            reason = "this part of the management API is not supported"
             raise not_found(reason) if status == HTTPStatus.NOT_FOUND else InvalidInput(reason, status=status)
 
         return await self.serve(refuse, request)
