@@ -55,7 +55,7 @@ async def move_leaders(teams, producer, target):
 
 
 async def totals(teams):
-    await teams.world.sleep_ms(5_000)
+    await teams.world.sleep_ms(11_000)  # a sweep charges transactional producers
     return Counter(
         {
             (name, broker): pool.used_bytes
