@@ -75,6 +75,14 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ChangeLeases": Operation.READ_GROUP,
         "AppendOnce": Operation.WRITE_TOPIC,
     },
+    "logcluster.v1.MessagingService": {
+        "OpenProducer": Operation.WRITE_TOPIC,
+        "Send": Operation.WRITE_TOPIC,
+        "Subscribe": Operation.READ_TOPIC,
+        "Receive": Operation.READ_GROUP,
+        "Settle": Operation.READ_GROUP,
+        "Transact": Operation.WRITE_TRANSACTIONAL_ID,
+    },
     "logcluster.v1.ScheduleService": {
         "FindScheduleCoordinators": Operation.DESCRIBE_TOPIC,
         "ScheduleRecords": Operation.WRITE_TOPIC,
