@@ -148,6 +148,7 @@ def commit_from_message(message: pb.CommitOffsetsRequest) -> CommitOffsets:
             for item in message.offsets
         ),
         allow_out_of_range=message.allow_out_of_range,
+        advance_only=message.advance_only,
         reason="" if message.member_id or transaction is not None else OUTSIDE_REASON,
         sequence=message.sequence,
         transaction=transaction,
@@ -172,6 +173,7 @@ def commit_to_request(request: CommitOffsets) -> pb.CommitOffsetsRequest:
             for item in request.items
         ],
         allow_out_of_range=request.allow_out_of_range,
+        advance_only=request.advance_only,
         sequence=request.sequence,
     )
 

@@ -749,7 +749,10 @@ type CommitOffsetsRequest struct {
 	// later one. A retry uses the same number. Not checked if 0.
 	Sequence int64 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// If set, the offsets take effect when this transaction commits, and are discarded if it aborts.
-	Transaction   *TransactionIdentity `protobuf:"bytes,7,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	Transaction *TransactionIdentity `protobuf:"bytes,7,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	// If set, an offset at or below the committed one is ignored. In a transaction, it fails with
+	// OffsetOutOfRange instead, so that no record is processed twice. Requires feature level 4.
+	AdvanceOnly   bool `protobuf:"varint,8,opt,name=advance_only,json=advanceOnly,proto3" json:"advance_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -831,6 +834,13 @@ func (x *CommitOffsetsRequest) GetTransaction() *TransactionIdentity {
 		return x.Transaction
 	}
 	return nil
+}
+
+func (x *CommitOffsetsRequest) GetAdvanceOnly() bool {
+	if x != nil {
+		return x.AdvanceOnly
+	}
+	return false
 }
 
 type OffsetCommit struct {
@@ -2376,7 +2386,7 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\"p\n" +
 	"\x17WatchMembershipResponse\x12#\n" +
 	"\rheartbeat_now\x18\x01 \x01(\bR\fheartbeatNow\x120\n" +
-	"\x05ended\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05ended\"\xb2\x02\n" +
+	"\x05ended\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05ended\"\xd5\x02\n" +
 	"\x14CommitOffsetsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12!\n" +
@@ -2384,7 +2394,8 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\aoffsets\x18\x04 \x03(\v2\x1b.logcluster.v1.OffsetCommitR\aoffsets\x12+\n" +
 	"\x12allow_out_of_range\x18\x05 \x01(\bR\x0fallowOutOfRange\x12\x1a\n" +
 	"\bsequence\x18\x06 \x01(\x03R\bsequence\x12D\n" +
-	"\vtransaction\x18\a \x01(\v2\".logcluster.v1.TransactionIdentityR\vtransaction\"\xca\x01\n" +
+	"\vtransaction\x18\a \x01(\v2\".logcluster.v1.TransactionIdentityR\vtransaction\x12!\n" +
+	"\fadvance_only\x18\b \x01(\bR\vadvanceOnly\"\xca\x01\n" +
 	"\fOffsetCommit\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1c\n" +

@@ -215,3 +215,24 @@ def test_offsets_of_a_transaction_leave_no_event_before_they_count():
     assert [type(record) for record in empty.batches[0]][-1] is PendingOffsetRecord
     empty.end(FIRST, "commit")
     assert [type(record) for record in empty.batches[-1]] == [PendingOffsetRecord, OffsetRecord]
+
+
+def advance(bench, offset, transaction=None):
+    return bench.commit_all("a", [bench.item("t-0", offset)], transaction=transaction, advance_only=True)[0]
+
+
+def test_advance_only_ignores_an_old_offset_even_while_another_is_pending(bench):
+    assert (advance(bench, 7), advance(bench, 6)) == (None, None)
+    hold(bench, "a", "t-0", 9)
+    assert advance(bench, 7) is None
+    assert isinstance(advance(bench, 8), UnstableOffsetCommit)
+    assert bench.fetch("t-0") == {"t-0": 7}
+
+
+def test_advance_only_lets_one_transaction_commit_an_offset(bench):
+    assert (advance(bench, 6, FIRST), advance(bench, 6, FIRST)) == (None, None)
+    assert isinstance(advance(bench, 6, OTHER), UnstableOffsetCommit)
+    bench.end(FIRST, "commit")
+    refusal = advance(bench, 6, OTHER)
+    assert isinstance(refusal, OffsetOutOfRange) and refusal.definite and not refusal.retriable
+    assert bench.group.pending == {}

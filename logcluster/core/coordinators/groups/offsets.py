@@ -91,7 +91,8 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
     errors: list[LogClusterError | None] = []
     for item in request.items:
         try:
-            records.append(_commit_one(group, request, item, current, context))
+            if not request.advance_only or _advances(group, request, item, context.topics):
+                records.append(_commit_one(group, request, item, current, context))
         except LogClusterError as error:
             errors.append(error)
         else:
@@ -167,6 +168,20 @@ def _note_order(group: Group, request: CommitOffsets, context: Context, *, rewin
     if session is not None:
         session.commit_sequence = max(session.commit_sequence, request.sequence)
         session.has_rewound |= rewinds
+
+
+def _advances(group: Group, request: CommitOffsets, item: CommitItem, topics: Topics) -> bool:
+    """Return whether the offset is above the committed one. In a transaction, it must be."""
+    partition, topic = locate(item.topic, item.topic_id, item.partition, topics)
+    committed = group.offsets.get(partition)
+    if committed is None or item.offset > committed.offset:
+        return True
+    if request.transaction is not None:
+        raise OffsetOutOfRange(
+            f"group {group.name!r} has already processed {topic}-{item.partition} up to offset {committed.offset}",
+            hint="abort the transaction, and continue at the committed offset",
+        )
+    return False
 
 
 def _commit_one(

@@ -139,6 +139,8 @@ class CommitOffsets:
     allow_out_of_range: bool = False
     allow_negative: bool = False
     """Accept negative offsets, with which Kafka clients reset their position."""
+    advance_only: bool = False
+    """Ignore offsets at or below the committed ones, or refuse them in a transaction."""
     reason: str = ""
     """For the event log, when this is a reset by an operator; empty for an ordinary commit."""
     sequence: int = 0

@@ -364,6 +364,7 @@ class CommitOffsetsRequest(_message.Message):
     ALLOW_OUT_OF_RANGE_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
     TRANSACTION_FIELD_NUMBER: _builtins.int
+    ADVANCE_ONLY_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
     """A tool or a consumer outside the group sends an empty ID and `member_epoch` -1. This is allowed
@@ -375,6 +376,10 @@ class CommitOffsetsRequest(_message.Message):
     sequence: _builtins.int
     """A number that a member increases with each commit, so that a delayed commit cannot overwrite a
     later one. A retry uses the same number. Not checked if 0.
+    """
+    advance_only: _builtins.bool
+    """If set, an offset at or below the committed one is ignored. In a transaction, it fails with
+    OffsetOutOfRange instead, so that no record is processed twice. Requires feature level 4.
     """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetCommit]: ...
@@ -392,10 +397,11 @@ class CommitOffsetsRequest(_message.Message):
         allow_out_of_range: _builtins.bool = ...,
         sequence: _builtins.int = ...,
         transaction: _transactions_pb2.TransactionIdentity | None = ...,
+        advance_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_out_of_range", b"allow_out_of_range", "group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "sequence", b"sequence", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["advance_only", b"advance_only", "allow_out_of_range", b"allow_out_of_range", "group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "sequence", b"sequence", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
