@@ -1,0 +1,1 @@
+"""Clients of MessagingService, which reach the cluster through one address."""
