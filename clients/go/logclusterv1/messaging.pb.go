@@ -31,7 +31,8 @@ const (
 	SettleAction_SETTLE_ACTION_RETRY SettleAction = 2
 	// The record cannot be processed, and becomes a dead letter if the queue has them.
 	SettleAction_SETTLE_ACTION_REJECT SettleAction = 3
-	// The lease ends `delay_ms` from now.
+	// The lease ends `delay_ms` from now, which may be up to 12 hours. If that is absent, its previous
+	// duration is used. A lease can be extended any number of times.
 	SettleAction_SETTLE_ACTION_EXTEND SettleAction = 4
 	// The record was not processed. It returns at once, and no failure is counted.
 	SettleAction_SETTLE_ACTION_RELEASE SettleAction = 5
@@ -974,7 +975,9 @@ type ReceiveRequest struct {
 	// At most 60,000.
 	MaxWaitMs int32 `protobuf:"varint,5,opt,name=max_wait_ms,json=maxWaitMs,proto3" json:"max_wait_ms,omitempty"`
 	// A new UUID for each call, repeated in its retries.
-	AttemptId     string `protobuf:"bytes,6,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
+	AttemptId string `protobuf:"bytes,6,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
+	// Must be set if this `attempt_id` has been sent before.
+	IsRetry       bool `protobuf:"varint,7,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1049,6 +1052,13 @@ func (x *ReceiveRequest) GetAttemptId() string {
 		return x.AttemptId
 	}
 	return ""
+}
+
+func (x *ReceiveRequest) GetIsRetry() bool {
+	if x != nil {
+		return x.IsRetry
+	}
+	return false
 }
 
 type ReceiveResponse struct {
@@ -1170,7 +1180,8 @@ type ReceiptAction struct {
 	Receipt string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	Action  SettleAction           `protobuf:"varint,2,opt,name=action,proto3,enum=logcluster.v1.SettleAction" json:"action,omitempty"`
 	DelayMs *int64                 `protobuf:"varint,3,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
-	// Why the delivery has failed. Long text is shortened.
+	// Why the delivery has failed. Long text is shortened. `NAME: TEXT` selects the queue's rule for
+	// the error NAME.
 	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1236,7 +1247,7 @@ func (x *ReceiptAction) GetReason() string {
 
 type SettleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of the actions.
+	// In the order of the actions. A repeated action gets DONE or, if it has ended the record, FINISHED.
 	Outcomes      []ReceiptOutcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=logcluster.v1.ReceiptOutcome" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1614,7 +1625,7 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\fR\x06cursor\x12/\n" +
-	"\arecords\x18\x04 \x03(\v2\x15.logcluster.v1.RecordR\arecords\"\xb7\x01\n" +
+	"\arecords\x18\x04 \x03(\v2\x15.logcluster.v1.RecordR\arecords\"\xd2\x01\n" +
 	"\x0eReceiveRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1f\n" +
@@ -1623,7 +1634,8 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\blease_ms\x18\x04 \x01(\x05R\aleaseMs\x12\x1e\n" +
 	"\vmax_wait_ms\x18\x05 \x01(\x05R\tmaxWaitMs\x12\x1d\n" +
 	"\n" +
-	"attempt_id\x18\x06 \x01(\tR\tattemptId\"`\n" +
+	"attempt_id\x18\x06 \x01(\tR\tattemptId\x12\x19\n" +
+	"\bis_retry\x18\a \x01(\bR\aisRetry\"`\n" +
 	"\x0fReceiveResponse\x122\n" +
 	"\x06leases\x18\x01 \x03(\v2\x1a.logcluster.v1.RecordLeaseR\x06leases\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x05R\aleaseMs\"s\n" +

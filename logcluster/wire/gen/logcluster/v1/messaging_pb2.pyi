@@ -36,7 +36,9 @@ class _SettleActionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_SettleAc
     SETTLE_ACTION_REJECT: _SettleAction.ValueType  # 3
     """The record cannot be processed, and becomes a dead letter if the queue has them."""
     SETTLE_ACTION_EXTEND: _SettleAction.ValueType  # 4
-    """The lease ends `delay_ms` from now."""
+    """The lease ends `delay_ms` from now, which may be up to 12 hours. If that is absent, its previous
+    duration is used. A lease can be extended any number of times.
+    """
     SETTLE_ACTION_RELEASE: _SettleAction.ValueType  # 5
     """The record was not processed. It returns at once, and no failure is counted."""
 
@@ -50,7 +52,9 @@ SETTLE_ACTION_RETRY: SettleAction.ValueType  # 2
 SETTLE_ACTION_REJECT: SettleAction.ValueType  # 3
 """The record cannot be processed, and becomes a dead letter if the queue has them."""
 SETTLE_ACTION_EXTEND: SettleAction.ValueType  # 4
-"""The lease ends `delay_ms` from now."""
+"""The lease ends `delay_ms` from now, which may be up to 12 hours. If that is absent, its previous
+duration is used. A lease can be extended any number of times.
+"""
 SETTLE_ACTION_RELEASE: SettleAction.ValueType  # 5
 """The record was not processed. It returns at once, and no failure is counted."""
 Global___SettleAction: _TypeAlias = SettleAction  # noqa: Y015
@@ -494,6 +498,7 @@ class ReceiveRequest(_message.Message):
     LEASE_MS_FIELD_NUMBER: _builtins.int
     MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
+    IS_RETRY_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic: _builtins.str
     max_records: _builtins.int
@@ -504,6 +509,8 @@ class ReceiveRequest(_message.Message):
     """At most 60,000."""
     attempt_id: _builtins.str
     """A new UUID for each call, repeated in its retries."""
+    is_retry: _builtins.bool
+    """Must be set if this `attempt_id` has been sent before."""
     def __init__(
         self,
         *,
@@ -513,10 +520,11 @@ class ReceiveRequest(_message.Message):
         lease_ms: _builtins.int = ...,
         max_wait_ms: _builtins.int = ...,
         attempt_id: _builtins.str = ...,
+        is_retry: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "group", b"group", "lease_ms", b"lease_ms", "max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "group", b"group", "is_retry", b"is_retry", "lease_ms", b"lease_ms", "max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -586,7 +594,9 @@ class ReceiptAction(_message.Message):
     action: Global___SettleAction.ValueType
     delay_ms: _builtins.int
     reason: _builtins.str
-    """Why the delivery has failed. Long text is shortened."""
+    """Why the delivery has failed. Long text is shortened. `NAME: TEXT` selects the queue's rule for
+    the error NAME.
+    """
     def __init__(
         self,
         *,
@@ -612,7 +622,7 @@ class SettleResponse(_message.Message):
     OUTCOMES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def outcomes(self) -> _containers.RepeatedScalarFieldContainer[_leases_pb2.ReceiptOutcome.ValueType]:
-        """In the order of the actions."""
+        """In the order of the actions. A repeated action gets DONE or, if it has ended the record, FINISHED."""
 
     def __init__(
         self,

@@ -12,47 +12,61 @@ from google.protobuf.internal import builder as _builder
 _sym_db = _symbol_database.Default()
 
 
+from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as logcluster_dot_v1_dot_messaging__pb2
+from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as logcluster_dot_v1_dot_transactions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#logcluster/internal/v1/leases.proto\x12\x16logcluster.internal.v1\"_\n\x0cLedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\r\n\x05group\x18\x04 \x01(\t\x12\x0c\n\x04user\x18\x05 \x01(\t\"y\n\rLeasedBatches\x12\x0f\n\x07\x62\x61tches\x18\x01 \x03(\x0c\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x17\n\x0f\x64\x65livery_counts\x18\x03 \x03(\x05\x12\x1a\n\x12\x66irst_delivered_ms\x18\x04 \x03(\x03\x12\x10\n\x08until_ms\x18\x05 \x01(\x03\"\x7f\n\x12StartLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\x12\x10\n\x08lease_ms\x18\x03 \x01(\x05\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\x10\"b\n\x13StartLeasesResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x13\n\x0bis_at_limit\x18\x02 \x01(\x08\"]\n\x15\x41waitAvailableRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\"1\n\x16\x41waitAvailableResponse\x12\x17\n\x0f\x61vailable_count\x18\x01 \x01(\x05\"\x90\x01\n\x13SettleLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x10\n\x08lease_ms\x18\x03 \x03(\x05\x12\x0c\n\x04late\x18\x04 \x01(\t\x12\x12\n\nis_release\x18\x05 \x01(\x08\"(\n\x14SettleLeasesResponse\x12\x10\n\x08outcomes\x18\x01 \x03(\t\"\\\n\x12PeekVisibleRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\"^\n\x13PeekVisibleResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x0f\n\x07offsets\x18\x02 \x03(\x03\"M\n\x16\x43ountUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"N\n\x17\x43ountUnfinishedResponse\x12\x0f\n\x07visible\x18\x01 \x01(\x03\x12\x11\n\tin_flight\x18\x02 \x01(\x03\x12\x0f\n\x07\x64\x65layed\x18\x03 \x01(\x03\"M\n\x16PurgeUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"\x19\n\x17PurgeUnfinishedResponse\"]\n\x13\x41ppendUniqueRequest\x12\x37\n\tpartition\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\"V\n\x14\x41ppendUniqueResponse\x12\x0f\n\x07offsets\x18\x01 \x03(\x03\x12\x15\n\rtimestamps_ms\x18\x02 \x03(\x03\x12\x16\n\x0e\x61re_duplicates\x18\x03 \x03(\x08\x32\x93\x06\n\x12LeaderLeaseService\x12\x66\n\x0bStartLeases\x12*.logcluster.internal.v1.StartLeasesRequest\x1a+.logcluster.internal.v1.StartLeasesResponse\x12o\n\x0e\x41waitAvailable\x12-.logcluster.internal.v1.AwaitAvailableRequest\x1a..logcluster.internal.v1.AwaitAvailableResponse\x12i\n\x0cSettleLeases\x12+.logcluster.internal.v1.SettleLeasesRequest\x1a,.logcluster.internal.v1.SettleLeasesResponse\x12\x66\n\x0bPeekVisible\x12*.logcluster.internal.v1.PeekVisibleRequest\x1a+.logcluster.internal.v1.PeekVisibleResponse\x12r\n\x0f\x43ountUnfinished\x12..logcluster.internal.v1.CountUnfinishedRequest\x1a/.logcluster.internal.v1.CountUnfinishedResponse\x12r\n\x0fPurgeUnfinished\x12..logcluster.internal.v1.PurgeUnfinishedRequest\x1a/.logcluster.internal.v1.PurgeUnfinishedResponse\x12i\n\x0c\x41ppendUnique\x12+.logcluster.internal.v1.AppendUniqueRequest\x1a,.logcluster.internal.v1.AppendUniqueResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#logcluster/internal/v1/leases.proto\x12\x16logcluster.internal.v1\x1a\x1dlogcluster/v1/messaging.proto\x1a logcluster/v1/transactions.proto\"_\n\x0cLedPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\r\n\x05group\x18\x04 \x01(\t\x12\x0c\n\x04user\x18\x05 \x01(\t\"y\n\rLeasedBatches\x12\x0f\n\x07\x62\x61tches\x18\x01 \x03(\x0c\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x17\n\x0f\x64\x65livery_counts\x18\x03 \x03(\x05\x12\x1a\n\x12\x66irst_delivered_ms\x18\x04 \x03(\x03\x12\x10\n\x08until_ms\x18\x05 \x01(\x03\"\xbb\x01\n\x12StartLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\x12\x10\n\x08lease_ms\x18\x03 \x01(\x05\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\x10\x12\x0f\n\x07\x63\x61ll_id\x18\x05 \x01(\x0c\x12\x11\n\tis_search\x18\x06 \x01(\x08\x12\x16\n\x0esize_bytes_max\x18\x07 \x01(\x05\"b\n\x13StartLeasesResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x13\n\x0bis_at_limit\x18\x02 \x01(\x08\"]\n\x15\x41waitAvailableRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\"1\n\x16\x41waitAvailableResponse\x12\x17\n\x0f\x61vailable_count\x18\x01 \x01(\x05\"\x90\x01\n\x13SettleLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x10\n\x08lease_ms\x18\x03 \x03(\x05\x12\x0c\n\x04late\x18\x04 \x01(\t\x12\x12\n\nis_release\x18\x05 \x01(\x08\"(\n\x14SettleLeasesResponse\x12\x10\n\x08outcomes\x18\x01 \x03(\t\"\\\n\x12PeekVisibleRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x11\n\tcount_max\x18\x02 \x01(\x05\"^\n\x13PeekVisibleResponse\x12\x36\n\x07records\x18\x01 \x01(\x0b\x32%.logcluster.internal.v1.LeasedBatches\x12\x0f\n\x07offsets\x18\x02 \x03(\x03\"M\n\x16\x43ountUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"N\n\x17\x43ountUnfinishedResponse\x12\x0f\n\x07visible\x18\x01 \x01(\x03\x12\x11\n\tin_flight\x18\x02 \x01(\x03\x12\x0f\n\x07\x64\x65layed\x18\x03 \x01(\x03\"M\n\x16PurgeUnfinishedRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\"\x19\n\x17PurgeUnfinishedResponse\"]\n\x13\x41ppendUniqueRequest\x12\x37\n\tpartition\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\"V\n\x14\x41ppendUniqueResponse\x12\x0f\n\x07offsets\x18\x01 \x03(\x03\x12\x15\n\rtimestamps_ms\x18\x02 \x03(\x03\x12\x16\n\x0e\x61re_duplicates\x18\x03 \x03(\x08\"y\n\x13\x41pplyActionsRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12-\n\x07\x61\x63tions\x18\x02 \x03(\x0b\x32\x1c.logcluster.v1.ReceiptAction\"(\n\x14\x41pplyActionsResponse\x12\x10\n\x08outcomes\x18\x01 \x03(\t\"\x95\x01\n\x13\x41\x63\x63\x65ptLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x10\n\x08receipts\x18\x02 \x03(\t\x12\x37\n\x0btransaction\x18\x03 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\"+\n\x14\x41\x63\x63\x65ptLeasesResponse\x12\x13\n\x0bis_accepted\x18\x01 \x01(\x08\"m\n\x14\x41\x62\x61ndonLeasesRequest\x12\x33\n\x05queue\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.LedPartition\x12\x0f\n\x07\x61ttempt\x18\x02 \x01(\x10\x12\x0f\n\x07\x63\x61ll_id\x18\x03 \x01(\x0c\"\x17\n\x15\x41\x62\x61ndonLeasesResponse2\xd7\x08\n\x12LeaderLeaseService\x12\x66\n\x0bStartLeases\x12*.logcluster.internal.v1.StartLeasesRequest\x1a+.logcluster.internal.v1.StartLeasesResponse\x12o\n\x0e\x41waitAvailable\x12-.logcluster.internal.v1.AwaitAvailableRequest\x1a..logcluster.internal.v1.AwaitAvailableResponse\x12i\n\x0cSettleLeases\x12+.logcluster.internal.v1.SettleLeasesRequest\x1a,.logcluster.internal.v1.SettleLeasesResponse\x12\x66\n\x0bPeekVisible\x12*.logcluster.internal.v1.PeekVisibleRequest\x1a+.logcluster.internal.v1.PeekVisibleResponse\x12r\n\x0f\x43ountUnfinished\x12..logcluster.internal.v1.CountUnfinishedRequest\x1a/.logcluster.internal.v1.CountUnfinishedResponse\x12r\n\x0fPurgeUnfinished\x12..logcluster.internal.v1.PurgeUnfinishedRequest\x1a/.logcluster.internal.v1.PurgeUnfinishedResponse\x12i\n\x0c\x41ppendUnique\x12+.logcluster.internal.v1.AppendUniqueRequest\x1a,.logcluster.internal.v1.AppendUniqueResponse\x12i\n\x0c\x41pplyActions\x12+.logcluster.internal.v1.ApplyActionsRequest\x1a,.logcluster.internal.v1.ApplyActionsResponse\x12i\n\x0c\x41\x63\x63\x65ptLeases\x12+.logcluster.internal.v1.AcceptLeasesRequest\x1a,.logcluster.internal.v1.AcceptLeasesResponse\x12l\n\rAbandonLeases\x12,.logcluster.internal.v1.AbandonLeasesRequest\x1a-.logcluster.internal.v1.AbandonLeasesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.leases_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LEDPARTITION']._serialized_start=63
-  _globals['_LEDPARTITION']._serialized_end=158
-  _globals['_LEASEDBATCHES']._serialized_start=160
-  _globals['_LEASEDBATCHES']._serialized_end=281
-  _globals['_STARTLEASESREQUEST']._serialized_start=283
-  _globals['_STARTLEASESREQUEST']._serialized_end=410
-  _globals['_STARTLEASESRESPONSE']._serialized_start=412
-  _globals['_STARTLEASESRESPONSE']._serialized_end=510
-  _globals['_AWAITAVAILABLEREQUEST']._serialized_start=512
-  _globals['_AWAITAVAILABLEREQUEST']._serialized_end=605
-  _globals['_AWAITAVAILABLERESPONSE']._serialized_start=607
-  _globals['_AWAITAVAILABLERESPONSE']._serialized_end=656
-  _globals['_SETTLELEASESREQUEST']._serialized_start=659
-  _globals['_SETTLELEASESREQUEST']._serialized_end=803
-  _globals['_SETTLELEASESRESPONSE']._serialized_start=805
-  _globals['_SETTLELEASESRESPONSE']._serialized_end=845
-  _globals['_PEEKVISIBLEREQUEST']._serialized_start=847
-  _globals['_PEEKVISIBLEREQUEST']._serialized_end=939
-  _globals['_PEEKVISIBLERESPONSE']._serialized_start=941
-  _globals['_PEEKVISIBLERESPONSE']._serialized_end=1035
-  _globals['_COUNTUNFINISHEDREQUEST']._serialized_start=1037
-  _globals['_COUNTUNFINISHEDREQUEST']._serialized_end=1114
-  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_start=1116
-  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_end=1194
-  _globals['_PURGEUNFINISHEDREQUEST']._serialized_start=1196
-  _globals['_PURGEUNFINISHEDREQUEST']._serialized_end=1273
-  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_start=1275
-  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_end=1300
-  _globals['_APPENDUNIQUEREQUEST']._serialized_start=1302
-  _globals['_APPENDUNIQUEREQUEST']._serialized_end=1395
-  _globals['_APPENDUNIQUERESPONSE']._serialized_start=1397
-  _globals['_APPENDUNIQUERESPONSE']._serialized_end=1483
-  _globals['_LEADERLEASESERVICE']._serialized_start=1486
-  _globals['_LEADERLEASESERVICE']._serialized_end=2273
+  _globals['_LEDPARTITION']._serialized_start=128
+  _globals['_LEDPARTITION']._serialized_end=223
+  _globals['_LEASEDBATCHES']._serialized_start=225
+  _globals['_LEASEDBATCHES']._serialized_end=346
+  _globals['_STARTLEASESREQUEST']._serialized_start=349
+  _globals['_STARTLEASESREQUEST']._serialized_end=536
+  _globals['_STARTLEASESRESPONSE']._serialized_start=538
+  _globals['_STARTLEASESRESPONSE']._serialized_end=636
+  _globals['_AWAITAVAILABLEREQUEST']._serialized_start=638
+  _globals['_AWAITAVAILABLEREQUEST']._serialized_end=731
+  _globals['_AWAITAVAILABLERESPONSE']._serialized_start=733
+  _globals['_AWAITAVAILABLERESPONSE']._serialized_end=782
+  _globals['_SETTLELEASESREQUEST']._serialized_start=785
+  _globals['_SETTLELEASESREQUEST']._serialized_end=929
+  _globals['_SETTLELEASESRESPONSE']._serialized_start=931
+  _globals['_SETTLELEASESRESPONSE']._serialized_end=971
+  _globals['_PEEKVISIBLEREQUEST']._serialized_start=973
+  _globals['_PEEKVISIBLEREQUEST']._serialized_end=1065
+  _globals['_PEEKVISIBLERESPONSE']._serialized_start=1067
+  _globals['_PEEKVISIBLERESPONSE']._serialized_end=1161
+  _globals['_COUNTUNFINISHEDREQUEST']._serialized_start=1163
+  _globals['_COUNTUNFINISHEDREQUEST']._serialized_end=1240
+  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_start=1242
+  _globals['_COUNTUNFINISHEDRESPONSE']._serialized_end=1320
+  _globals['_PURGEUNFINISHEDREQUEST']._serialized_start=1322
+  _globals['_PURGEUNFINISHEDREQUEST']._serialized_end=1399
+  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_start=1401
+  _globals['_PURGEUNFINISHEDRESPONSE']._serialized_end=1426
+  _globals['_APPENDUNIQUEREQUEST']._serialized_start=1428
+  _globals['_APPENDUNIQUEREQUEST']._serialized_end=1521
+  _globals['_APPENDUNIQUERESPONSE']._serialized_start=1523
+  _globals['_APPENDUNIQUERESPONSE']._serialized_end=1609
+  _globals['_APPLYACTIONSREQUEST']._serialized_start=1611
+  _globals['_APPLYACTIONSREQUEST']._serialized_end=1732
+  _globals['_APPLYACTIONSRESPONSE']._serialized_start=1734
+  _globals['_APPLYACTIONSRESPONSE']._serialized_end=1774
+  _globals['_ACCEPTLEASESREQUEST']._serialized_start=1777
+  _globals['_ACCEPTLEASESREQUEST']._serialized_end=1926
+  _globals['_ACCEPTLEASESRESPONSE']._serialized_start=1928
+  _globals['_ACCEPTLEASESRESPONSE']._serialized_end=1971
+  _globals['_ABANDONLEASESREQUEST']._serialized_start=1973
+  _globals['_ABANDONLEASESREQUEST']._serialized_end=2082
+  _globals['_ABANDONLEASESRESPONSE']._serialized_start=2084
+  _globals['_ABANDONLEASESRESPONSE']._serialized_end=2107
+  _globals['_LEADERLEASESERVICE']._serialized_start=2110
+  _globals['_LEADERLEASESERVICE']._serialized_end=3221
 # @@protoc_insertion_point(module_scope)

@@ -7,6 +7,8 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as _messaging_pb2
+from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as _transactions_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -99,10 +101,22 @@ class StartLeasesRequest(_message.Message):
     COUNT_MAX_FIELD_NUMBER: _builtins.int
     LEASE_MS_FIELD_NUMBER: _builtins.int
     ATTEMPT_FIELD_NUMBER: _builtins.int
+    CALL_ID_FIELD_NUMBER: _builtins.int
+    IS_SEARCH_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_MAX_FIELD_NUMBER: _builtins.int
     count_max: _builtins.int
     lease_ms: _builtins.int
     attempt: _builtins.int
     """A hash of the client's attempt ID, or 0."""
+    call_id: _builtins.bytes
+    """This and the following fields require feature level 4.
+
+    A random ID for AbandonLeases, or empty.
+    """
+    is_search: _builtins.bool
+    """Only the leases that the attempt already has are returned."""
+    size_bytes_max: _builtins.int
+    """The approximate size limit of the response. 0 selects the largest."""
     @_builtins.property
     def queue(self) -> Global___LedPartition: ...
     def __init__(
@@ -112,10 +126,13 @@ class StartLeasesRequest(_message.Message):
         count_max: _builtins.int = ...,
         lease_ms: _builtins.int = ...,
         attempt: _builtins.int = ...,
+        call_id: _builtins.bytes = ...,
+        is_search: _builtins.bool = ...,
+        size_bytes_max: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "count_max", b"count_max", "lease_ms", b"lease_ms", "queue", b"queue"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "call_id", b"call_id", "count_max", b"count_max", "is_search", b"is_search", "lease_ms", b"lease_ms", "queue", b"queue", "size_bytes_max", b"size_bytes_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -430,3 +447,138 @@ class AppendUniqueResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AppendUniqueResponse: _TypeAlias = AppendUniqueResponse  # noqa: Y015
+
+@_typing.final
+class ApplyActionsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    ACTIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def queue(self) -> Global___LedPartition: ...
+    @_builtins.property
+    def actions(self) -> _containers.RepeatedCompositeFieldContainer[_messaging_pb2.ReceiptAction]: ...
+    def __init__(
+        self,
+        *,
+        queue: Global___LedPartition | None = ...,
+        actions: _abc.Iterable[_messaging_pb2.ReceiptAction] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actions", b"actions", "queue", b"queue"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ApplyActionsRequest: _TypeAlias = ApplyActionsRequest  # noqa: Y015
+
+@_typing.final
+class ApplyActionsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOMES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def outcomes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """One for each action; see model/queues.py."""
+
+    def __init__(
+        self,
+        *,
+        outcomes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["outcomes", b"outcomes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ApplyActionsResponse: _TypeAlias = ApplyActionsResponse  # noqa: Y015
+
+@_typing.final
+class AcceptLeasesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    RECEIPTS_FIELD_NUMBER: _builtins.int
+    TRANSACTION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def queue(self) -> Global___LedPartition: ...
+    @_builtins.property
+    def receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def transaction(self) -> _transactions_pb2.TransactionIdentity: ...
+    def __init__(
+        self,
+        *,
+        queue: Global___LedPartition | None = ...,
+        receipts: _abc.Iterable[_builtins.str] | None = ...,
+        transaction: _transactions_pb2.TransactionIdentity | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "transaction", b"transaction"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "receipts", b"receipts", "transaction", b"transaction"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptLeasesRequest: _TypeAlias = AcceptLeasesRequest  # noqa: Y015
+
+@_typing.final
+class AcceptLeasesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IS_ACCEPTED_FIELD_NUMBER: _builtins.int
+    is_accepted: _builtins.bool
+    """False if one of the leases is no longer held. Nothing was changed then."""
+    def __init__(
+        self,
+        *,
+        is_accepted: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_accepted", b"is_accepted"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptLeasesResponse: _TypeAlias = AcceptLeasesResponse  # noqa: Y015
+
+@_typing.final
+class AbandonLeasesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    CALL_ID_FIELD_NUMBER: _builtins.int
+    attempt: _builtins.int
+    call_id: _builtins.bytes
+    @_builtins.property
+    def queue(self) -> Global___LedPartition: ...
+    def __init__(
+        self,
+        *,
+        queue: Global___LedPartition | None = ...,
+        attempt: _builtins.int = ...,
+        call_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "call_id", b"call_id", "queue", b"queue"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AbandonLeasesRequest: _TypeAlias = AbandonLeasesRequest  # noqa: Y015
+
+@_typing.final
+class AbandonLeasesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AbandonLeasesResponse: _TypeAlias = AbandonLeasesResponse  # noqa: Y015

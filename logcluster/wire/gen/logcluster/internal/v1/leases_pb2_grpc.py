@@ -52,6 +52,21 @@ class LeaderLeaseServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AppendUniqueRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AppendUniqueResponse.FromString,
                 _registered_method=True)
+        self.ApplyActions = channel.unary_unary(
+                '/logcluster.internal.v1.LeaderLeaseService/ApplyActions',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ApplyActionsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ApplyActionsResponse.FromString,
+                _registered_method=True)
+        self.AcceptLeases = channel.unary_unary(
+                '/logcluster.internal.v1.LeaderLeaseService/AcceptLeases',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AcceptLeasesRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AcceptLeasesResponse.FromString,
+                _registered_method=True)
+        self.AbandonLeases = channel.unary_unary(
+                '/logcluster.internal.v1.LeaderLeaseService/AbandonLeases',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesResponse.FromString,
+                _registered_method=True)
 
 
 class LeaderLeaseServiceServicer:
@@ -106,6 +121,27 @@ class LeaderLeaseServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ApplyActions(self, request, context):
+        """Applies the actions of a worker, and returns when that is stored. Requires feature level 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AcceptLeases(self, request, context):
+        """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AbandonLeases(self, request, context):
+        """Undoes a StartLeases whose response no client will see. Requires feature level 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_LeaderLeaseServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -143,6 +179,21 @@ def add_LeaderLeaseServiceServicer_to_server(servicer, server):
                     servicer.AppendUnique,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AppendUniqueRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AppendUniqueResponse.SerializeToString,
+            ),
+            'ApplyActions': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApplyActions,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ApplyActionsRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ApplyActionsResponse.SerializeToString,
+            ),
+            'AcceptLeases': grpc.unary_unary_rpc_method_handler(
+                    servicer.AcceptLeases,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AcceptLeasesRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AcceptLeasesResponse.SerializeToString,
+            ),
+            'AbandonLeases': grpc.unary_unary_rpc_method_handler(
+                    servicer.AbandonLeases,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -335,6 +386,87 @@ class LeaderLeaseService:
             '/logcluster.internal.v1.LeaderLeaseService/AppendUnique',
             logcluster_dot_internal_dot_v1_dot_leases__pb2.AppendUniqueRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_leases__pb2.AppendUniqueResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApplyActions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.LeaderLeaseService/ApplyActions',
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.ApplyActionsRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.ApplyActionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AcceptLeases(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.LeaderLeaseService/AcceptLeases',
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.AcceptLeasesRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.AcceptLeasesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AbandonLeases(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.LeaderLeaseService/AbandonLeases',
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesResponse.FromString,
             options,
             channel_credentials,
             insecure,

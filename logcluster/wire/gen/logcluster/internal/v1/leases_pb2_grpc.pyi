@@ -44,6 +44,12 @@ class LeaderLeaseServiceStub:
     """Finishes all records, including leased ones. Not safe to retry."""
     AppendUnique: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AppendUniqueRequest, _leases_pb2.AppendUniqueResponse]
     """Appends the records whose message IDs the partition has not stored recently."""
+    ApplyActions: _grpc.UnaryUnaryMultiCallable[_leases_pb2.ApplyActionsRequest, _leases_pb2.ApplyActionsResponse]
+    """Applies the actions of a worker, and returns when that is stored. Requires feature level 4."""
+    AcceptLeases: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AcceptLeasesRequest, _leases_pb2.AcceptLeasesResponse]
+    """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4."""
+    AbandonLeases: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AbandonLeasesRequest, _leases_pb2.AbandonLeasesResponse]
+    """Undoes a StartLeases whose response no client will see. Requires feature level 4."""
 
 @_typing.type_check_only
 class LeaderLeaseServiceAsyncStub(LeaderLeaseServiceStub):
@@ -63,6 +69,12 @@ class LeaderLeaseServiceAsyncStub(LeaderLeaseServiceStub):
     """Finishes all records, including leased ones. Not safe to retry."""
     AppendUnique: _aio.UnaryUnaryMultiCallable[_leases_pb2.AppendUniqueRequest, _leases_pb2.AppendUniqueResponse]  # type: ignore[assignment]
     """Appends the records whose message IDs the partition has not stored recently."""
+    ApplyActions: _aio.UnaryUnaryMultiCallable[_leases_pb2.ApplyActionsRequest, _leases_pb2.ApplyActionsResponse]  # type: ignore[assignment]
+    """Applies the actions of a worker, and returns when that is stored. Requires feature level 4."""
+    AcceptLeases: _aio.UnaryUnaryMultiCallable[_leases_pb2.AcceptLeasesRequest, _leases_pb2.AcceptLeasesResponse]  # type: ignore[assignment]
+    """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4."""
+    AbandonLeases: _aio.UnaryUnaryMultiCallable[_leases_pb2.AbandonLeasesRequest, _leases_pb2.AbandonLeasesResponse]  # type: ignore[assignment]
+    """Undoes a StartLeases whose response no client will see. Requires feature level 4."""
 
 class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
     """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3."""
@@ -121,5 +133,29 @@ class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_leases_pb2.AppendUniqueResponse, _abc.Awaitable[_leases_pb2.AppendUniqueResponse]]:
         """Appends the records whose message IDs the partition has not stored recently."""
+
+    @_abc_1.abstractmethod
+    def ApplyActions(
+        self,
+        request: _leases_pb2.ApplyActionsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_leases_pb2.ApplyActionsResponse, _abc.Awaitable[_leases_pb2.ApplyActionsResponse]]:
+        """Applies the actions of a worker, and returns when that is stored. Requires feature level 4."""
+
+    @_abc_1.abstractmethod
+    def AcceptLeases(
+        self,
+        request: _leases_pb2.AcceptLeasesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_leases_pb2.AcceptLeasesResponse, _abc.Awaitable[_leases_pb2.AcceptLeasesResponse]]:
+        """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4."""
+
+    @_abc_1.abstractmethod
+    def AbandonLeases(
+        self,
+        request: _leases_pb2.AbandonLeasesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_leases_pb2.AbandonLeasesResponse, _abc.Awaitable[_leases_pb2.AbandonLeasesResponse]]:
+        """Undoes a StartLeases whose response no client will see. Requires feature level 4."""
 
 def add_LeaderLeaseServiceServicer_to_server(servicer: LeaderLeaseServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
