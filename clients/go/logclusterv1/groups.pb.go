@@ -750,8 +750,8 @@ type CommitOffsetsRequest struct {
 	Sequence int64 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// If set, the offsets take effect when this transaction commits, and are discarded if it aborts.
 	Transaction *TransactionIdentity `protobuf:"bytes,7,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// If set, an offset at or below the committed one is ignored. In a transaction, it fails with
-	// OffsetOutOfRange instead, so that no record is processed twice. Requires feature level 4.
+	// If set, an offset below the committed one is ignored. In a transaction, a lower or equal offset
+	// fails with OffsetOutOfRange, so that no record is processed twice. Requires feature level 4.
 	AdvanceOnly   bool `protobuf:"varint,8,opt,name=advance_only,json=advanceOnly,proto3" json:"advance_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -229,6 +229,12 @@ def test_advance_only_ignores_an_old_offset_even_while_another_is_pending(bench)
     assert bench.fetch("t-0") == {"t-0": 7}
 
 
+def test_advance_only_replaces_the_metadata_of_an_equal_offset(bench):
+    for offset in (5, 4):
+        bench.commit_all("a", [bench.item("t-0", offset, metadata=f"at {offset}")], advance_only=True)
+    assert bench.group.offsets[bench.part("t-0")].metadata == "at 5"
+
+
 def test_advance_only_lets_one_transaction_commit_an_offset(bench):
     assert (advance(bench, 6, FIRST), advance(bench, 6, FIRST)) == (None, None)
     assert isinstance(advance(bench, 6, OTHER), UnstableOffsetCommit)

@@ -171,7 +171,7 @@ def _note_order(group: Group, request: CommitOffsets, context: Context, *, rewin
 
 
 def _advances(group: Group, request: CommitOffsets, item: CommitItem, topics: Topics) -> bool:
-    """Return whether the offset is above the committed one. In a transaction, it must be."""
+    """Return whether the offset is above the committed one or, outside a transaction, changes only its metadata."""
     partition, topic = locate(item.topic, item.topic_id, item.partition, topics)
     committed = group.offsets.get(partition)
     if committed is None or item.offset > committed.offset:
@@ -181,7 +181,7 @@ def _advances(group: Group, request: CommitOffsets, item: CommitItem, topics: To
             f"group {group.name!r} has already processed {topic}-{item.partition} up to offset {committed.offset}",
             hint="abort the transaction, and continue at the committed offset",
         )
-    return False
+    return item.offset == committed.offset and item.metadata != committed.metadata
 
 
 def _commit_one(

@@ -140,7 +140,7 @@ class CommitOffsets:
     allow_negative: bool = False
     """Accept negative offsets, with which Kafka clients reset their position."""
     advance_only: bool = False
-    """Ignore offsets at or below the committed ones, or refuse them in a transaction."""
+    """Ignore offsets below the committed ones. In a transaction, refuse them, and equal ones too."""
     reason: str = ""
     """For the event log, when this is a reset by an operator; empty for an ordinary commit."""
     sequence: int = 0

@@ -378,8 +378,8 @@ class CommitOffsetsRequest(_message.Message):
     later one. A retry uses the same number. Not checked if 0.
     """
     advance_only: _builtins.bool
-    """If set, an offset at or below the committed one is ignored. In a transaction, it fails with
-    OffsetOutOfRange instead, so that no record is processed twice. Requires feature level 4.
+    """If set, an offset below the committed one is ignored. In a transaction, a lower or equal offset
+    fails with OffsetOutOfRange, so that no record is processed twice. Requires feature level 4.
     """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetCommit]: ...
