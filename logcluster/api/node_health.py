@@ -32,6 +32,7 @@ DATA_SERVICES: Final = tuple(
     f"logcluster.v1.{name}Service"
     for name in (
         "Data",
+        "Messaging",
         "Group",
         "Transaction",
         "Queue",

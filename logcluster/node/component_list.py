@@ -19,6 +19,7 @@ from logcluster.node.core_metrics import CoreMetrics
 from logcluster.node.groups import Groups
 from logcluster.node.health import Health
 from logcluster.node.leases import LeasesComponent
+from logcluster.node.messaging import Messaging
 from logcluster.node.moves import Moves
 from logcluster.node.mqtt_admin import MqttOperations
 from logcluster.node.mqtt_sessions import MqttSessions
@@ -97,6 +98,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     on_brokers(CloudMessaging),
     on_brokers(MqttSessions),
     on_brokers(MqttOperations),
+    on_brokers(Messaging),
     on_brokers(BackupState),
     on_brokers(Scrub),
     on_brokers(TieredStorage),

@@ -336,7 +336,7 @@ type SendRequest struct {
 	// From the previous response. Never use one token for different records, because they would be
 	// taken for duplicates. If you give up on a call, get the next token from OpenProducer.
 	Token []byte `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// At most 10,000 records and 16 MiB. Requests of about 3 MiB give the best throughput.
+	// At most 10,000 records and 16 MiB. Start with up to 3 MiB, and then follow `max_bytes`.
 	Records []*OutgoingRecord `protobuf:"bytes,3,rep,name=records,proto3" json:"records,omitempty"`
 	// Must be set if this token has been sent before.
 	IsRetry bool `protobuf:"varint,4,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
@@ -423,7 +423,10 @@ type SendResponse struct {
 	// These errors are final: the broker has already retried.
 	Failures []*SendFailure `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
 	// If not 0, the client has exceeded its quota and must wait this long before the next Send.
-	ThrottleMs    int32 `protobuf:"varint,5,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
+	ThrottleMs int32 `protobuf:"varint,5,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
+	// The size of the records for the next request, unless a single one is larger. It depends on the
+	// topic and the client's quota. A larger request may be processed only in part.
+	MaxBytes      int32 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -489,6 +492,13 @@ func (x *SendResponse) GetFailures() []*SendFailure {
 func (x *SendResponse) GetThrottleMs() int32 {
 	if x != nil {
 		return x.ThrottleMs
+	}
+	return 0
+}
+
+func (x *SendResponse) GetMaxBytes() int32 {
+	if x != nil {
+		return x.MaxBytes
 	}
 	return 0
 }
@@ -1581,7 +1591,7 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\arecords\x18\x03 \x03(\v2\x1d.logcluster.v1.OutgoingRecordR\arecords\x12\x19\n" +
 	"\bis_retry\x18\x04 \x01(\bR\aisRetry\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x05 \x01(\x05R\ttimeoutMs\"\xb7\x01\n" +
+	"timeout_ms\x18\x05 \x01(\x05R\ttimeoutMs\"\xd4\x01\n" +
 	"\fSendResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\fR\x05token\x12\x1e\n" +
 	"\n" +
@@ -1590,7 +1600,8 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\aoffsets\x18\x03 \x03(\x03R\aoffsets\x126\n" +
 	"\bfailures\x18\x04 \x03(\v2\x1a.logcluster.v1.SendFailureR\bfailures\x12\x1f\n" +
 	"\vthrottle_ms\x18\x05 \x01(\x05R\n" +
-	"throttleMs\"Y\n" +
+	"throttleMs\x12\x1b\n" +
+	"\tmax_bytes\x18\x06 \x01(\x05R\bmaxBytes\"Y\n" +
 	"\vSendFailure\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x05R\aindexes\x120\n" +
 	"\x05error\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xb5\x01\n" +

@@ -37,7 +37,7 @@ const (
 //
 // Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
 // retriable error or a transport failure. After a transport failure, a missed deadline,
-// BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+// Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
 // Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
 // for the topic. A response can have up to 16 MiB.
 type MessagingServiceClient interface {
@@ -139,7 +139,7 @@ func (c *messagingServiceClient) Transact(ctx context.Context, in *TransactReque
 //
 // Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
 // retriable error or a transport failure. After a transport failure, a missed deadline,
-// BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+// Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
 // Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
 // for the topic. A response can have up to 16 MiB.
 type MessagingServiceServer interface {

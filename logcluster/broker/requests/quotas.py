@@ -6,6 +6,7 @@ never throttled. In a cluster without quotas, the only cost is checking one flag
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeVar
@@ -92,6 +93,11 @@ class Quotas:
                 hint=f"try again in {wait_ms} ms",
                 retry_after_ms=wait_ms,
             )
+
+    def producer_rate(self, caller: Caller) -> float:
+        """Return the caller's `producer_byte_rate`, which is infinite if it has none."""
+        meter = self._meters.of(caller, self._clock.monotonic_ms()).produced if self.is_on else None
+        return math.inf if meter is None else meter.rate
 
     def produced(self, caller: Caller, size_bytes: int) -> int:
         """The caller has brought so many bytes of records, for topics that are not the cluster's own.

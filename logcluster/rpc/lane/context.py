@@ -134,7 +134,8 @@ class ServerCall(MessageStream):
     """State of one call, and the `context` of its handler."""
 
     __slots__ = ("_callbacks", "_code", "_connection", "_details", "_has_ended", "_headers_sent", "_is_cancelled",
-                 "_measure", "_method", "_started", "_task", "_trailing", "is_active", "metadata_block")  # fmt: skip
+                 "_measure", "_method", "_started", "_task", "_trailing", "is_active", "metadata_block",
+                 "on_behalf_of")  # fmt: skip
 
     answer_size_bytes_default = limits.FETCH_SIZE_BYTES_MAX
     """What the caller accepts without having said so; clients of gRPC have no such attribute, and accept less."""
@@ -145,6 +146,7 @@ class ServerCall(MessageStream):
         self.call_id = call_id
         self.is_active = True
         self.metadata_block: frames.Buffer = b""
+        self.on_behalf_of: Caller | None = None
         self._connection = connection
         self._method = method
         self._send_credit = connection.peer_credit_bytes
@@ -376,7 +378,7 @@ class ServerCall(MessageStream):
     @property
     def caller(self) -> Caller:
         """See `rpc.callers.caller_of`."""
-        return self._connection.caller
+        return self.on_behalf_of or self._connection.caller
 
     def peer(self) -> str:
         return self._connection.peer

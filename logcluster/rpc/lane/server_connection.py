@@ -13,6 +13,7 @@ from logcluster.model.caller import NOBODY, Caller
 from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.admission import EXEMPT, Admission
 from logcluster.rpc.callers import client_id_in, host_of
+from logcluster.rpc.delegation import ON_BEHALF_OF_KEY, decode_caller
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.connection import LaneConnection
 from logcluster.rpc.lane.connection_slots import NODES_ONLY
@@ -43,6 +44,8 @@ UNAUTHENTICATED_WRITE_BUFFER_BYTES: Final = 16 * 1024
 UNSENT_BYTES_MAX: Final = 128 * 1024 * 1024
 UNAUTHENTICATED_STREAMS_MAX: Final = 16
 """Open calls beyond which an unauthenticated connection can open no stream of requests."""
+DELEGATED_CALLS_FACTOR: Final = 16
+"""A node carries the calls of all its clients on one connection, and limits each user itself."""
 
 
 class _Refusal(NamedTuple):
@@ -320,19 +323,34 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         if method is None:
             raise frames.FrameError(f"method id {method_id} was not defined")
         has_message = bool(flags & frames.HAS_MESSAGE)
-        refusal = self._refusal(method, block, has_message)
+        try:
+            client = self._client_named_in(block, method.path) if block else None
+        except errors.LogClusterError as error:
+            self.send(frames.STATUS, call_id, error_status(error))
+            return
+        refusal = self._refusal(method, block, has_message, client)
         if refusal is not None or isinstance(method, _Refusal):
             self.send(frames.STATUS, call_id, refusal or b"")
             return
-        if block:
-            frames.decode_metadata(block)  # A malformed one ends the connection here, not in the handler.
         if has_message:
-            self._run(method, call_id, deadline_ms, payload, position, block)
+            self._run(method, call_id, deadline_ms, payload, position, block, client)
             return
-        call = self._start(method, call_id, self._deadline(deadline_ms), block)
+        call = self._start(method, call_id, self._deadline(deadline_ms), block, client)
         self._hold_behind(call, method.path)
         call.open_inbox(self.options.stream_credit_bytes)
         call.start(None)
+
+    def _client_named_in(self, block: frames.Buffer, path: str) -> Caller | None:
+        """Return the client on whose behalf a node makes a call. A malformed block ends the connection."""
+        if len(block) > self.options.metadata_size_bytes_max:
+            return None  # the call is refused
+        for key, value in frames.decode_metadata(block):
+            if key == ON_BEHALF_OF_KEY:
+                self.server.guard(self.caller, NODES_ONLY)
+                client = decode_caller(value)
+                self.server.guard(client, path)
+                return client
+        return None
 
     def _read_opening(self, flags: int, method_id: int, payload: frames.Buffer) -> tuple[int, frames.Buffer]:
         """Define the method if the frame names it; returns where the message begins, and the metadata block."""
@@ -355,6 +373,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         payload: frames.Buffer,
         position: int,
         block: frames.Buffer = b"",
+        client: Caller | None = None,
     ) -> None:
         """Run a call whose only message is what `payload` has from `position` on."""
         server = self.server
@@ -376,20 +395,23 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         behaviour, boundary = method.direct, server.boundary
         shares = boundary.shares
         if behaviour is None or type(request) is UNPARSED or (shares is not None and shares.is_timing):
-            self._start(method, call_id, deadline, block).start(request)
+            self._start(method, call_id, deadline, block, client).start(request)
             return
         server.calls_total += 1
         server.direct_calls += 1
         self.calls[call_id] = call = DirectCall(self, call_id, method, deadline)
         try:
-            behaviour(request, self.caller, call.answer)
+            behaviour(request, client or self.caller, call.answer)
         except Exception as error:  # noqa: BLE001 - there is no other interceptor
             call.stop_now(*boundary.failure(method.path, error))
 
-    def _start(self, method: BoundMethod, call_id: int, deadline: float | None, block: frames.Buffer) -> ServerCall:
+    def _start(
+        self, method: BoundMethod, call_id: int, deadline: float | None, block: frames.Buffer, client: Caller | None
+    ) -> ServerCall:
         self.server.calls_total += 1
         self.calls[call_id] = call = ServerCall(self, call_id, method)
         call.metadata_block = block
+        call.on_behalf_of = client
         call.deadline = deadline
         return call
 
@@ -498,10 +520,12 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
             call.stop_now(StatusCode.UNAVAILABLE, reason)
         self.close()
 
-    def _refusal(self, method: BoundMethod | _Refusal, block: frames.Buffer, has_message: bool) -> bytes | None:
+    def _refusal(
+        self, method: BoundMethod | _Refusal, block: frames.Buffer, has_message: bool, client: Caller | None
+    ) -> bytes | None:
         """Return the status of a call that is not to be started; None if it is."""
         server = self.server
-        if len(self.calls) >= self.options.calls_max:
+        if len(self.calls) >= self.options.calls_max * (1 if client is None else DELEGATED_CALLS_FACTOR):
             server.calls_refused += 1
             return server.overloaded_status
         if not has_message and len(self.calls) >= UNAUTHENTICATED_STREAMS_MAX and self._is_unauthenticated():

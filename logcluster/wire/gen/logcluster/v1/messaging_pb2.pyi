@@ -210,7 +210,7 @@ class SendRequest(_message.Message):
     """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutgoingRecord]:
-        """At most 10,000 records and 16 MiB. Requests of about 3 MiB give the best throughput."""
+        """At most 10,000 records and 16 MiB. Start with up to 3 MiB, and then follow `max_bytes`."""
 
     def __init__(
         self,
@@ -242,9 +242,14 @@ class SendResponse(_message.Message):
     OFFSETS_FIELD_NUMBER: _builtins.int
     FAILURES_FIELD_NUMBER: _builtins.int
     THROTTLE_MS_FIELD_NUMBER: _builtins.int
+    MAX_BYTES_FIELD_NUMBER: _builtins.int
     token: _builtins.bytes
     throttle_ms: _builtins.int
     """If not 0, the client has exceeded its quota and must wait this long before the next Send."""
+    max_bytes: _builtins.int
+    """The size of the records for the next request, unless a single one is larger. It depends on the
+    topic and the client's quota. A larger request may be processed only in part.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """One entry for each of these records. The offset of a delayed or failed record is -1."""
@@ -263,10 +268,11 @@ class SendResponse(_message.Message):
         offsets: _abc.Iterable[_builtins.int] | None = ...,
         failures: _abc.Iterable[Global___SendFailure] | None = ...,
         throttle_ms: _builtins.int = ...,
+        max_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures", b"failures", "offsets", b"offsets", "partitions", b"partitions", "throttle_ms", b"throttle_ms", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures", b"failures", "max_bytes", b"max_bytes", "offsets", b"offsets", "partitions", b"partitions", "throttle_ms", b"throttle_ms", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -14,7 +14,7 @@ class MessagingServiceStub:
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
-    BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+    Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
     Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
     for the topic. A response can have up to 16 MiB.
     """
@@ -64,7 +64,7 @@ class MessagingServiceServicer:
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
-    BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+    Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
     Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
     for the topic. A response can have up to 16 MiB.
     """
@@ -162,7 +162,7 @@ class MessagingService:
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
-    BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+    Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
     Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
     for the topic. A response can have up to 16 MiB.
     """

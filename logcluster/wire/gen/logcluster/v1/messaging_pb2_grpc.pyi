@@ -31,7 +31,7 @@ class MessagingServiceStub:
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
-    BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+    Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
     Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
     for the topic. A response can have up to 16 MiB.
     """
@@ -67,7 +67,7 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
-    BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+    Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
     Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
     for the topic. A response can have up to 16 MiB.
     """
@@ -99,7 +99,7 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
-    BrokerNotAvailable or NotReady, do so on a new connection, which may reach another broker.
+    Disconnected, BrokerNotAvailable or NotReady, use a new connection, which may reach another broker.
     Do not repeat it after UnknownTopicOrPartition or UnknownTopicId: the broker has already waited
     for the topic. A response can have up to 16 MiB.
     """

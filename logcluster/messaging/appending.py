@@ -1,0 +1,154 @@
+"""Appends the batches of one call at their leaders, and retries through failovers.
+
+A partition has one batch in flight, because a leader accepts any sequence from a producer that it does not know.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from logcluster.broker.forwarding import find_leader
+from logcluster.client.sending import produce_requests
+from logcluster.core.metadata.image import MetadataImage, TopicImage
+from logcluster.core.replication.producer_state import advance_sequence
+from logcluster.messaging.backend import Backend
+from logcluster.messaging.batches import Batch
+from logcluster.model.backoff import Backoff
+from logcluster.model.caller import Caller
+from logcluster.model.errors import LogClusterError, RequestTimedOut, UnknownTopicId
+from logcluster.model.ids import Endpoint
+from logcluster.model.limits import KIB
+from logcluster.record.compression import Compression
+from logcluster.runtime.fan_out import fan_out
+from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster.wire.status import error_from_detail
+
+_BATCH_COST: Final = 40
+_COMPRESSED_INLINE_BYTES_MAX: Final = 16 * KIB
+_RESPONSE_MS: Final = 100
+"""A leader responds this long before the deadline, so that one stuck partition does not hide the other outcomes."""
+
+
+class Writer(NamedTuple):
+    """The producer of the batches."""
+
+    caller: Caller
+    producer_id: int
+    producer_epoch: int
+    transactional_id: str = ""
+
+
+class Appender:
+    """Appends batches to one topic, once.
+
+    Attributes:
+        sequences: the next sequence of each partition.
+        throttle_ms: the longest pause that a leader has asked for.
+    """
+
+    def __init__(
+        self, backend: Backend, topic: TopicImage, writer: Writer, sequences: Mapping[int, int], *, deadline_ms: int
+    ) -> None:
+        self.sequences = dict(sequences)
+        self.throttle_ms = 0
+        self._backend, self._topic, self._writer, self._deadline_ms = backend, topic, writer, deadline_ms
+        self._pending: dict[int, deque[Batch]] = {}
+
+    async def append(self, batches: Mapping[int, Sequence[Batch]]) -> None:
+        """Leave each batch stored, or with an error: a permanent one, or the latest when the deadline has passed.
+
+        The batches behind a failed one get its error. Cancellation: any of them may be stored.
+        """
+        backend, backoff = self._backend, Backoff(5, 250)
+        self._pending = {partition: deque(queue) for partition, queue in batches.items()}
+        while self._pending and self._remaining_ms() > 0:
+            image = backend.image()
+            requests = list(self._by_leader(image).items())
+            await fan_out(partial(self._produce, image), requests, limit=len(requests))
+            if self._pending and all(queue[0].error for queue in self._pending.values()):
+                await backend.next_image(image, timeout_ms=min(backoff.next_ms(), self._remaining_ms()))
+        for partition, queue in list(self._pending.items()):
+            self._give_up(partition, queue[0].error or RequestTimedOut("the deadline passed before the batch was sent"))
+
+    def _remaining_ms(self) -> int:
+        return self._deadline_ms - self._backend.clock.monotonic_ms()
+
+    def _by_leader(self, image: MetadataImage) -> dict[Endpoint, list[Batch]]:
+        by_leader: dict[Endpoint, list[Batch]] = {}
+        for partition, queue in list(self._pending.items()):
+            try:
+                leader = find_leader(image, self._topic.name, self._topic.topic_id, partition)
+            except UnknownTopicId as error:
+                self._give_up(partition, error)
+            except LogClusterError as error:
+                self._failed(queue[0], error)
+            else:
+                by_leader.setdefault(Endpoint(leader.host, leader.lane_port), []).append(queue[0])
+        return by_leader
+
+    def _leader_epochs(self, image: MetadataImage, batches: Sequence[Batch]) -> list[int]:
+        partitions = (image.partition(self._topic.topic_id, batch.partition) for batch in batches)
+        return [-1 if partition is None else partition.leader_epoch for partition in partitions]
+
+    async def _produce(self, image: MetadataImage, request: tuple[Endpoint, list[Batch]]) -> None:
+        (endpoint, batches), topic, writer = request, self._topic, self._writer
+        epochs, parts = self._leader_epochs(image, batches), []
+        for batch, epoch in zip(batches, epochs, strict=True):
+            place = produce_requests.encode_place(topic.name, batch.partition, epoch, topic.topic_id)
+            parts += produce_requests.encode_partition(place, await self._encode(batch))
+        timeout_ms = max(1, self._remaining_ms())
+        parts.append(produce_requests.encode_rest(data_pb2.ACKS_ALL, timeout_ms, writer.transactional_id))
+        try:
+            channel = self._backend.channels(writer.caller).channel(endpoint)
+            produce = channel.unary_unary(produce_requests.METHOD, b"".join, data_pb2.ProduceResponse.FromString)
+            call = produce(parts, timeout=(timeout_ms + _RESPONSE_MS) / 1000)
+            del parts
+            response = await self._backend.response(
+                call, unless=lambda new: self._leader_epochs(new, batches) != epochs
+            )
+        except LogClusterError as error:
+            for batch in batches:
+                self._failed(batch, error)
+            return
+        self.throttle_ms = max(self.throttle_ms, response.throttle_ms)
+        for batch, ack in zip(batches, response.partitions, strict=True):
+            if ack.HasField("error"):
+                self._failed(batch, error_from_detail(ack.error))
+            else:
+                self._stored(batch, ack.base_offset)
+
+    async def _encode(self, batch: Batch) -> Sequence[bytes]:
+        builder, writer = batch.builder, self._writer
+        assert builder is not None
+        build = partial(
+            builder.build_parts,
+            producer_id=writer.producer_id,
+            producer_epoch=writer.producer_epoch,
+            base_sequence=self.sequences.get(batch.partition, 0),
+            is_transactional=bool(writer.transactional_id),
+        )
+        if builder.compression is not Compression.NONE and builder.size_bytes > _COMPRESSED_INLINE_BYTES_MAX:
+            return await self._backend.disk.run(build)
+        await self._backend.turns.begin(_BATCH_COST + builder.size_bytes // KIB)
+        return build()
+
+    def _stored(self, batch: Batch, base_offset: int) -> None:
+        partition = batch.partition
+        batch.is_stored, batch.base_offset, batch.error, batch.builder = True, base_offset, None, None
+        self.sequences[partition] = advance_sequence(self.sequences.get(partition, 0), len(batch.indexes))
+        self._pending[partition].popleft()
+        if not self._pending[partition]:
+            del self._pending[partition]
+
+    def _failed(self, batch: Batch, error: LogClusterError) -> None:
+        batch.error = error.with_traceback(None)
+        batch.is_in_doubt |= not error.definite
+        if not error.retriable:
+            self._give_up(batch.partition, error)
+
+    def _give_up(self, partition: int, error: LogClusterError) -> None:
+        for batch in self._pending.pop(partition):
+            batch.error = error

@@ -1,0 +1,212 @@
+"""`OpenProducer` and `Send`. The broker keeps nothing between the calls; see `core.messaging.producer_tokens`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+from logcluster.broker.cluster_clock import stamp_ms
+from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.metadata.producer_ids import ProducerIds
+from logcluster.broker.peers import RetryPolicy
+from logcluster.broker.requests.access import Operation
+from logcluster.broker.requests.quotas import Quotas
+from logcluster.broker.requests.schedules import ScheduleHost
+from logcluster.broker.requests.typed_records import RECORD_COST
+from logcluster.core.messaging.producer_tokens import (
+    CALL_SIZE_BYTES_MAX,
+    EPOCH_MAX,
+    SEQUENCES_MAX,
+    Layout,
+    ProducerToken,
+    decode_token,
+    layout_of,
+)
+from logcluster.core.metadata.image import TopicImage
+from logcluster.messaging.appending import Appender, Writer
+from logcluster.messaging.backend import Backend
+from logcluster.messaging.batches import BATCH_SIZE_BYTES, Batch, Packing, check_count, pack
+from logcluster.model.caller import Caller
+from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, RequestTimedOut, UnknownTopicId
+from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED
+from logcluster.record.compression import codec_for_topic
+from logcluster.runtime.fan_out import fan_out, together
+from logcluster.runtime.step_runner import run_in_turns
+from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, schedules_pb2
+from logcluster.wire.gen.logcluster.v1.schedules_pb2_grpc import ScheduleServiceStub
+from logcluster.wire.status import error_detail
+
+QUOTA_SECONDS_PER_CALL: Final = 2
+"""A call far above the client's quota would be refused in the middle, and charged again for every retry."""
+BATCHES_PER_CALL: Final = 3
+_RESPONSE_MS: Final = 500
+"""The work ends this long before the client's deadline, so that the client learns why it has failed."""
+_SCHEDULE_POLICY: Final = RetryPolicy(backoff_ms=20, attempt_timeout_ms=1_000)
+_SCHEDULE_CALLS_MAX: Final = 16
+
+
+class Sending:
+    """Serves the producers of all clients."""
+
+    def __init__(self, backend: Backend, *, ids: ProducerIds, quotas: Quotas, schedules: ScheduleHost) -> None:
+        self._backend, self._ids, self._quotas, self._schedules = backend, ids, quotas, schedules
+
+    async def open(self, caller: Caller, request: pb.OpenProducerRequest) -> pb.OpenProducerResponse:
+        """Issue a token. Cancellation: a producer ID may be used up."""
+        backend = self._backend
+        backend.admit(caller)
+        topic = await backend.topic(caller, Operation.WRITE_TOPIC, request.topic)
+        if request.abandoned_token:
+            token = await self._in_next_epoch(decode_token(request.abandoned_token))
+        else:
+            nonce = backend.entropy.random_id()[:8]
+            token = ProducerToken(nonce, 0, 0, await self._ids.take(), 0, layout_of(topic, rotation=0), {})
+        return pb.OpenProducerResponse(token=self._for_next_call(caller, topic, token).encode())
+
+    async def send(self, caller: Caller, request: pb.SendRequest, *, timeout_ms: int) -> pb.SendResponse:
+        """Store the first records of a request. Cancellation: any of them may be stored."""
+        backend = self._backend
+        is_last_attempt = 0 < request.timeout_ms <= timeout_ms + _RESPONSE_MS
+        timeout_ms -= min(_RESPONSE_MS, timeout_ms // 4)
+        deadline_ms = backend.clock.monotonic_ms() + min(timeout_ms, max(0, request.timeout_ms) or timeout_ms)
+        backend.admit(caller)
+        check_count(len(request.records))
+        token = decode_token(request.token)
+        # A deposed leader would report a gap in the sequences, and fewer partitions would move keys back.
+        await backend.catch_up(token.metadata_offset)
+        topic = await backend.topic(caller, Operation.WRITE_TOPIC, request.topic)
+        if not request.is_retry and token.layout != self._layout(caller, topic, token):
+            # The client must hold the new layout before it is used, or a retry would use the old one.
+            return _response(self._for_next_call(caller, topic, token))
+        if token.layout.topic_id != topic.topic_id:
+            raise UnknownTopicId(f"topic {topic.name!r} was deleted and created again during the call")
+
+        codec, now_ms = codec_for_topic(topic.settings.compression_type), stamp_ms(backend.clock)
+        steps = pack(request.records, token.layout, codec=codec, now_ms=now_ms, batches_max=PRODUCER_BATCHES_REMEMBERED)
+        packing = await run_in_turns(steps, backend.turns)
+        writer = Writer(caller, token.producer_id, token.producer_epoch)
+        appender = Appender(backend, topic, writer, token.sequences, deadline_ms=deadline_ms)
+        if packing.delayed:
+            schedule = partial(self._schedule, caller, request, token, deadline_ms)
+            schedule_all: Any = partial(fan_out, schedule, list(packing.delayed.values()), limit=_SCHEDULE_CALLS_MAX)
+            await together(partial(appender.append, packing.batches), schedule_all)
+        else:
+            await appender.append(packing.batches)
+
+        errors = [batch.error for batch in _batches_of(packing) if batch.error is not None]
+        cause = next((error for error in errors if error.retriable), None)
+        if cause is not None and not is_last_attempt and topic.topic_id in backend.image().topics:
+            raise self._unfinished(cause)
+        token = token._replace(sequences=appender.sequences)
+        if errors or len(token.sequences) > SEQUENCES_MAX:
+            token = await self._in_next_epoch(token)
+        response = _response(self._for_next_call(caller, topic, token), appender.throttle_ms)
+        _add_results(response, packing, is_retry=request.is_retry)
+        return response
+
+    def _layout(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> Layout:
+        call_bytes_max = int(min(CALL_SIZE_BYTES_MAX, QUOTA_SECONDS_PER_CALL * self._quotas.producer_rate(caller)))
+        return layout_of(topic, rotation=int.from_bytes(token.nonce) + token.call_number, call_bytes_max=call_bytes_max)
+
+    def _for_next_call(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> ProducerToken:
+        token = token._replace(call_number=token.call_number + 1, metadata_offset=self._backend.image().offset)
+        return token._replace(layout=self._layout(caller, topic, token))
+
+    async def _in_next_epoch(self, token: ProducerToken) -> ProducerToken:
+        """Restart the sequences. A partition's first batch in the new epoch fences those that are still in flight."""
+        if token.producer_epoch < EPOCH_MAX:
+            return token._replace(producer_epoch=token.producer_epoch + 1, sequences={})
+        try:
+            return token._replace(producer_id=await self._ids.take(), producer_epoch=0, sequences={})
+        except LogClusterError as error:
+            raise self._unfinished(error) from error
+
+    def _unfinished(self, cause: LogClusterError) -> LogClusterError:
+        """Return an error that is not definite. `Disconnected` sends the client to another broker."""
+        is_unreachable = isinstance(cause, BrokerNotAvailable | Disconnected) or "status" in cause.facts
+        error_type = Disconnected if is_unreachable or self._backend.may_be_fenced() else RequestTimedOut
+        name = type(cause).__name__
+        return error_type(f"the records are not confirmed yet: {name}: {cause.message}", hint=cause.hint, cause=name)
+
+    async def _schedule(
+        self, caller: Caller, sent: pb.SendRequest, token: ProducerToken, deadline_ms: int, batches: Sequence[Batch]
+    ) -> None:
+        """Pass the delayed records of one partition to their coordinator, which recognizes a retry by their IDs."""
+        backend = self._backend
+        partition = schedules_pb2.SchedulePartition(
+            topic=sent.topic, topic_id=token.layout.topic_id, partition=batches[0].partition
+        )
+
+        async def locate() -> CoordinatorAddress:
+            (found,) = await self._schedules.locate([partition])
+            if isinstance(found, LogClusterError):
+                raise found
+            return found
+
+        for position, batch in enumerate(batches):
+            await backend.turns.begin(RECORD_COST * len(batch.indexes))
+            request = schedules_pb2.ScheduleRecordsRequest(partition=partition)
+            for index in batch.indexes:
+                request.records.append(_scheduled(sent.records[index], token.schedule_id(index)))
+            try:
+                await backend.peers(caller).call(
+                    locate,
+                    local=None,
+                    remote=partial(_schedule_remotely, request),
+                    policy=_SCHEDULE_POLICY,
+                    timeout_ms=deadline_ms - backend.clock.monotonic_ms(),
+                )
+            except LogClusterError as error:
+                for failed in batches[position:]:
+                    failed.error = error.with_traceback(None)
+                return
+            batch.is_stored = True
+
+
+def _scheduled(record: pb.OutgoingRecord, schedule_id: bytes) -> schedules_pb2.ScheduledRecord:
+    scheduled = schedules_pb2.ScheduledRecord(id=schedule_id, deliver_at_ms=record.deliver_at_ms)
+    if record.HasField("key"):
+        scheduled.record.key = record.key
+    if record.HasField("value"):
+        scheduled.record.value = record.value
+    scheduled.record.headers.extend(record.headers)
+    return scheduled
+
+
+async def _schedule_remotely(request: schedules_pb2.ScheduleRecordsRequest, channel: Any, timeout_ms: int) -> None:
+    stub: Any = ScheduleServiceStub(channel)
+    await stub.ScheduleRecords(request, timeout=timeout_ms / 1000)
+
+
+def _batches_of(packing: Packing) -> list[Batch]:
+    return [batch for batches in (*packing.batches.values(), *packing.delayed.values()) for batch in batches]
+
+
+def _response(token: ProducerToken, throttle_ms: int = 0) -> pb.SendResponse:
+    layout = token.layout
+    max_bytes = min(layout.call_bytes_max, BATCHES_PER_CALL * min(layout.batch_bytes_max, BATCH_SIZE_BYTES))
+    return pb.SendResponse(token=token.encode(), throttle_ms=throttle_ms, max_bytes=max(1, max_bytes))
+
+
+def _add_results(response: pb.SendResponse, packing: Packing, *, is_retry: bool) -> None:
+    partitions, offsets = [-1] * packing.count, [-1] * packing.count
+    failures: dict[tuple[str, bool], pb.SendFailure] = {}
+
+    def fail(indexes: Sequence[int], error: LogClusterError, *, is_definite: bool) -> None:
+        failure = failures.get((error.message, is_definite))
+        if failure is None:
+            failure = failures[error.message, is_definite] = response.failures.add(error=error_detail(error))
+            failure.error.definite = is_definite
+        failure.indexes.extend(indexes)
+
+    for index, error in packing.invalid.items():
+        fail([index], error, is_definite=True)
+    for batch in _batches_of(packing):
+        partition, step = batch.partition, int(batch.base_offset >= 0)
+        for position, index in enumerate(batch.indexes):
+            partitions[index], offsets[index] = partition, batch.base_offset + step * position
+        if batch.error is not None:
+            fail(batch.indexes, batch.error, is_definite=batch.error.definite and not (batch.is_in_doubt or is_retry))
+    response.partitions.extend(partitions)
+    response.offsets.extend(offsets)

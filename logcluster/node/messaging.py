@@ -1,0 +1,56 @@
+"""The component that serves `MessagingService`."""
+
+from __future__ import annotations
+
+from logcluster.api.messaging_service import MessagingServicer
+from logcluster.messaging.backend import Backend
+from logcluster.messaging.sending import Sending
+from logcluster.node.component import Component, RpcServer
+from logcluster.node.context import NodeContext
+from logcluster.node.schedules import Schedules
+from logcluster.rpc.channels import ChannelPool
+from logcluster.rpc.lane.network import LaneOptions
+from logcluster.runtime.scope import TaskScope
+from logcluster.wire.gen.logcluster.v1.messaging_pb2_grpc import add_MessagingServiceServicer_to_server
+
+
+class Messaging(Component):
+    """It has no connection, task or timer until it is used."""
+
+    def __init__(self, context: NodeContext) -> None:
+        security = context.security
+        self.backend = Backend(
+            broker_id=context.node_id,
+            loader=context.loader,
+            access=context.access,
+            connections=ChannelPool(
+                clock=context.clock,
+                ssl=security.tls.client_context if security.tls else None,
+                options=LaneOptions(is_node=True, turn_end=context.turn_end),
+                network=security.network,
+                identity=security.identity,
+            ),
+            may_be_fenced=context.lifecycle.may_be_fenced,
+            pool=context.pools["messaging"],
+            scope=TaskScope("messaging"),
+            clock=context.clock,
+            entropy=context.entropy,
+            disk=context.disk,
+            turns=context.turns,
+        )
+        schedules = context.components.require(Schedules).host
+        self._sending = Sending(self.backend, ids=context.producer_ids, quotas=context.quotas, schedules=schedules)
+
+    def add_services(self, server: RpcServer) -> None:
+        servicer = MessagingServicer(self.backend, sending=self._sending)  # type: ignore[abstract]
+        server.add_public(add_MessagingServiceServicer_to_server, servicer)
+
+    async def start(self) -> None:
+        self.backend.loader.subscribe(self.backend)
+
+    def end_waits(self) -> None:
+        self.backend.is_stopping = True
+
+    async def close(self) -> None:
+        await self.backend.scope.close()
+        await self.backend.connections.close()
