@@ -33,4 +33,5 @@ A client that lacks something answers `unsupported`. `clients` says how each pro
 
 `amqp-java`, `amqp-node`, `celery_app` and `pika_session` are clients of RabbitMQ, and `mqtt-node` and
 `paho_session` are MQTT clients. `sqs-node` and `boto_client` are SQS clients. They do not take these requests.
+`libraries` and `driver` build and drive logcluster's own libraries for Go, TypeScript and Java.
 """

@@ -5,6 +5,7 @@ What has to be built or fetched is put into the virtual environment, once for ea
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import shutil
 import subprocess
@@ -46,6 +47,7 @@ class ForeignKind:
         command: how it is started, given the directory of what was made.
         protocols: of groups.
         folders: the sources, relative to the repository, whose layout the copy keeps; none: the folder `name` here.
+        requires: is built first, and linked into the copy as `required`.
     """
 
     name: str
@@ -54,9 +56,14 @@ class ForeignKind:
     steps: tuple[Sequence[str], ...] = ()
     protocols: tuple[str, ...] = ("classic",)
     folders: tuple[str, ...] = ()
+    requires: ForeignKind | None = None
 
     def make(self) -> Sequence[str]:
-        """The command that starts the program; makes it first where necessary.
+        """The command that starts the program; makes it first where necessary. Raises as `build` does."""
+        return self.command(self.build())
+
+    def build(self) -> Path:
+        """Return the directory of the build, which is reused until a source changes.
 
         Raises:
             Unavailable: a tool is missing, or what the program needs cannot be fetched.
@@ -64,39 +71,45 @@ class ForeignKind:
         for tool in self.tools:
             if shutil.which(tool) is None:
                 raise Unavailable(f"{tool} is not installed")
-        return self.command(self._build() if self.steps else HERE)
+        if not self.steps:
+            return HERE
+        sources, required = self._sources(), self.requires.build() if self.requires else None
+        digest = hashlib.sha256(b"\0".join(bytes(path) + source.read_bytes() for path, source in sources.items()))
+        digest.update(required.name.encode() if required else b"")
+        built = BUILT / f"{self.name}-{digest.hexdigest()[:16]}"
+        if not built.exists():
+            BUILT.mkdir(exist_ok=True)
+            with (BUILT / f"{self.name}.lock").open("w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)  # another process may be building the same
+                if not built.exists():
+                    self._run_steps(sources, required, built)
+        return built
 
-    def _sources(self) -> dict[Path, bytes]:
+    def _sources(self) -> dict[Path, Path]:
         base = ROOT if self.folders else HERE / self.name
         return {
-            path.relative_to(base): path.read_bytes()
+            path.relative_to(base): path
             for folder in self.folders or (".",)
-            for path in sorted((base / folder).rglob("*"))
+            for path in (base / folder, *sorted((base / folder).rglob("*")))
             if BUILD_OUTPUTS.isdisjoint(path.relative_to(base).parts) and path.is_file()
         }
 
-    def _build(self) -> Path:
-        sources = self._sources()
-        digest = hashlib.sha256(b"\0".join(bytes(path) + content for path, content in sources.items()))
-        built = BUILT / f"{self.name}-{digest.hexdigest()[:16]}"
-        if built.exists():
-            return built
-        BUILT.mkdir(exist_ok=True)
+    def _run_steps(self, sources: Mapping[Path, Path], required: Path | None, built: Path) -> None:
         with tempfile.TemporaryDirectory(dir=BUILT) as directory:
             place = Path(directory) / self.name
             place.mkdir()
-            for path, content in sources.items():
+            for path, source in sources.items():
                 (place / path).parent.mkdir(parents=True, exist_ok=True)
-                (place / path).write_bytes(content)
+                shutil.copy(source, place / path)
+            if required:
+                (place / "required").symlink_to(required)
             for step in self.steps:
                 done = subprocess.run(
                     step, cwd=place, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S, check=False
                 )
                 if done.returncode != 0:
                     raise BuildFailed(step, done.stdout + done.stderr)
-            if not built.exists():
-                place.rename(built)
-        return built
+            place.rename(built)
 
 
 def _python(module: str) -> Callable[[Path], Sequence[str]]:

@@ -3,32 +3,88 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import Sequence
+from contextlib import closing, suppress
 from itertools import cycle, islice
+from typing import Self
 
 from chaos.workloads.amqp import Address
 
 
-@asynccontextmanager
-async def load_balancer(addresses: Sequence[Address]) -> AsyncIterator[Address]:
-    """Yield an address whose connections go to the next of `addresses` that accepts them."""
-    rotation = cycle(addresses)
+class LoadBalancer:
+    """Forwards each connection to the next address. Its faults affect only the connections that are open.
 
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with closing(writer):
-            for address in islice(rotation, len(addresses)):
-                with suppress(OSError):
-                    broker_reader, broker_writer = await asyncio.open_connection(*address)
-                    await asyncio.gather(_copy(reader, broker_writer), _copy(broker_reader, writer))
-                    return
+    Args:
+        skips_dead: try the other addresses if one refuses, instead of closing the client's connection.
+    """
 
-    with closing(await asyncio.start_server(serve, "127.0.0.1", 0)) as server:
-        yield server.sockets[0].getsockname()
+    def __init__(self, addresses: Sequence[Address], *, skips_dead: bool = False) -> None:
+        self.is_down = False
+        """Whether new connections are closed at once."""
+        self._rotation = cycle(addresses)
+        self._attempts = len(addresses) if skips_dead else 1
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._brokers: dict[asyncio.StreamWriter, asyncio.StreamWriter] = {}
+        self._muted: set[asyncio.StreamWriter] = set()
 
+    async def __aenter__(self) -> Self:
+        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        self.address: Address = self._server.sockets[0].getsockname()
+        return self
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with closing(writer), suppress(OSError):
-        while data := await reader.read(1 << 16):
-            writer.write(data)
-            await writer.drain()
+    async def __aexit__(self, *_: object) -> None:
+        self._server.close()
+        await self.cut()
+
+    @property
+    def endpoint(self) -> str:
+        """The address as HOST:PORT."""
+        return "{}:{}".format(*self.address)
+
+    @property
+    def connection_count(self) -> int:
+        """The number of open connections."""
+        return len(self._tasks)
+
+    async def cut(self) -> None:
+        """Close the connections."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def drop_responses(self) -> None:
+        """Discard what the brokers send."""
+        self._muted.update(self._brokers)
+
+    def silence(self) -> None:
+        """Discard what both sides send, so that neither learns when the other closes."""
+        self._muted.update(self._brokers, self._brokers.values())
+
+    def _accept(self, reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        task = asyncio.create_task(self._serve(reader, client))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: client.close())
+
+    async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        for address in islice(self._rotation, 0 if self.is_down else self._attempts):
+            try:
+                responses, broker = await asyncio.open_connection(*address)
+            except OSError:
+                continue
+            self._brokers[client] = broker
+            try:
+                with closing(broker):
+                    await asyncio.gather(self._copy(requests, broker), self._copy(responses, client))
+            finally:
+                self._muted -= {client, self._brokers.pop(client)}
+            return
+
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(OSError):
+            while data := await reader.read(1 << 16):
+                if writer not in self._muted:
+                    writer.write(data)
+                    await writer.drain()
+        if writer not in self._muted:
+            writer.close()

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import ClassVar, Final
 
 from chaos.workloads.amqp import TASK_QUEUE, AmqpOptions, AmqpWorker, url_of
-from chaos.workloads.balancer import load_balancer
+from chaos.workloads.balancer import LoadBalancer
 from chaos.workloads.worker import Options
 from logcluster.client.client import Client
 
@@ -27,7 +27,8 @@ class CeleryWorkWorker(AmqpWorker):
     options_type: ClassVar[type[Options]] = AmqpOptions
 
     async def work(self, client: Client) -> None:
-        async with load_balancer(await self.addresses(client)) as address:
+        async with LoadBalancer(await self.addresses(client), skips_dead=True) as balancer:
+            address = balancer.address
             await self._supervise(url_of(address))
 
     async def _supervise(self, url: str) -> None:

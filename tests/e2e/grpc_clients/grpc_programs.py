@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
 from chaos.foreign.clients import BuildFailed, ForeignKind, Unavailable
+from chaos.foreign.libraries import PACKAGES, QUICK_JVM
 
 OFFLINE = re.compile(r"dial tcp|toolchain not available|Could not transfer artifact|ENOTFOUND|EAI_AGAIN")
-QUICK_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+GO_FLAGS = ("-buildvcs=false", "-trimpath", "-gcflags=all=-N -l -dwarf=false")
 NPM_STEPS = (("ci", "--no-audit", "--no-fund", "--prefer-offline"), ("run", "build"))
 EXAMPLES = {
     "go": ForeignKind(
         "grpc-go",
         lambda built: (f"{built}/examples/go/program",),
         tools=("go",),
-        # Optimization would only prolong the build.
-        steps=(
-            ("go", "-C", "examples/go", "build", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-o=program"),
-        ),
+        # With the flags of drivers/install, so that the dependencies are compiled once.
+        steps=(("go", "-C", "examples/go", "build", *GO_FLAGS, "-o=program"),),
         folders=("clients/go", "examples/go"),
     ),
     "java": ForeignKind(
@@ -53,11 +53,21 @@ EXAMPLES = {
 }
 
 
-def example(language: str) -> Sequence[str]:
-    """Return the command of an example. Skips without a toolchain or a registry, but not for a broken build."""
+def built(kind: ForeignKind) -> Path:
+    """Return the directory of a build. Skips without a toolchain or a registry, but not for a broken build."""
     try:
-        return EXAMPLES[language].make()
+        return kind.build()
     except Unavailable as error:
         if isinstance(error, BuildFailed) and not OFFLINE.search(error.output):
             pytest.fail(error.output)
-        pytest.skip(f"THE STUBS FOR {language} ARE NOT TESTED: {error}")
+        pytest.skip(f"{kind.name} IS NOT TESTED: {error}")
+
+
+def example(language: str) -> Sequence[str]:
+    """Return the command of the example that uses the plain stubs."""
+    return EXAMPLES[language].command(built(EXAMPLES[language]))
+
+
+def packaged(language: str) -> Path:
+    """Return a copy of proto/ and clients/LANGUAGE in which the package has been built, into package/."""
+    return built(PACKAGES[language])
