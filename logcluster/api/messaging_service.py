@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from logcluster.api.deadlines import remaining_ms
+from logcluster.api.leases.service import RECEIPT_OUTCOMES, add_leases
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.working import Working
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2_grpc
 
@@ -14,12 +16,23 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2
 class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
     """Passes each call, with its caller and its deadline, to `logcluster.messaging`."""
 
-    def __init__(self, backend: Backend, *, sending: Sending) -> None:
+    def __init__(self, backend: Backend, *, sending: Sending, working: Working) -> None:
         self._backend = backend
         self._sending = sending
+        self._working = working
 
     async def OpenProducer(self, request: pb.OpenProducerRequest, context: Any) -> pb.OpenProducerResponse:  # noqa: N802
         return await self._sending.open(caller_of(context), request)
 
     async def Send(self, request: pb.SendRequest, context: Any) -> pb.SendResponse:  # noqa: N802
         return await self._sending.send(caller_of(context), request, timeout_ms=remaining_ms(context))
+
+    async def Receive(self, request: pb.ReceiveRequest, context: Any) -> pb.ReceiveResponse:  # noqa: N802
+        records, lease_ms = await self._working.receive(caller_of(context), request, context.time_remaining)
+        response = pb.ReceiveResponse(lease_ms=lease_ms)
+        await add_leases(response.leases.add, records, self._backend.turns)
+        return response
+
+    async def Settle(self, request: pb.SettleRequest, context: Any) -> pb.SettleResponse:  # noqa: N802
+        outcomes = await self._working.settle(caller_of(context), request)
+        return pb.SettleResponse(outcomes=[RECEIPT_OUTCOMES[outcome] for outcome in outcomes])

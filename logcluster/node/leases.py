@@ -7,6 +7,7 @@ from logcluster.api.leases.service import LeaseServicer
 from logcluster.broker.leases.deduplication import Deduplication
 from logcluster.broker.leases.leader import LeaseLeader
 from logcluster.broker.leases.router import LeaseRouter
+from logcluster.broker.leases.workers import LeaseWorkers
 from logcluster.broker.peers import Peers
 from logcluster.broker.requests.leases import LeaseRequests
 from logcluster.node.component import Component, RpcServer
@@ -41,19 +42,27 @@ class LeasesComponent(Component):
             pauses=context.lifecycle.pauses,
             pool=context.pools["queue_workers"],
         )
-
-    def add_services(self, server: RpcServer) -> None:
-        servicer = LeaderLeaseServicer(self._leader, self._deduplication)
-        server.add_internal(leases_pb2_grpc.add_LeaderLeaseServiceServicer_to_server, servicer)
-        context = self._context
-        requests = LeaseRequests(
+        workers = LeaseWorkers(
             self.leases,
+            self._leader,
+            clock=context.clock,
+            scope=self._scope,
+            pool=context.pools["queue_workers"],
+            new_id=context.entropy.random_id,
+        )
+        self.requests = LeaseRequests(
+            self.leases,
+            workers,
             image=context.image,
             access=context.access,
             quotas=context.quotas,
             storage=context.storage_quotas,
         )
-        server.add_public(add_LeaseServiceServicer_to_server, LeaseServicer(requests, turns=context.turns))
+
+    def add_services(self, server: RpcServer) -> None:
+        servicer = LeaderLeaseServicer(self._leader, self._deduplication)
+        server.add_internal(leases_pb2_grpc.add_LeaderLeaseServiceServicer_to_server, servicer)
+        server.add_public(add_LeaseServiceServicer_to_server, LeaseServicer(self.requests, turns=self._context.turns))
 
     async def start(self) -> None:
         self._context.loader.subscribe(self.leases)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from logcluster.api.messaging_service import MessagingServicer
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.working import Working
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
+from logcluster.node.leases import LeasesComponent
 from logcluster.node.schedules import Schedules
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.network import LaneOptions
@@ -40,9 +42,10 @@ class Messaging(Component):
         )
         schedules = context.components.require(Schedules).host
         self._sending = Sending(self.backend, ids=context.producer_ids, quotas=context.quotas, schedules=schedules)
+        self._working = Working(self.backend, context.components.require(LeasesComponent).requests)
 
     def add_services(self, server: RpcServer) -> None:
-        servicer = MessagingServicer(self.backend, sending=self._sending)  # type: ignore[abstract]
+        servicer = MessagingServicer(self.backend, sending=self._sending, working=self._working)  # type: ignore[abstract]
         server.add_public(add_MessagingServiceServicer_to_server, servicer)
 
     async def start(self) -> None:

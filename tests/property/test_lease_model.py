@@ -30,7 +30,7 @@ class Partition:
         self.keys, self.order, self.delays = keys, order, delays
         self.policy = QueuePolicy(failure_count_limit=10**6, **policy)
         self.progress, self.records, self.now_ms = None, {}, 0
-        self.attempts = itertools.count()
+        self.attempts = itertools.count(0, -1)
         self.load()
         self.write()
 

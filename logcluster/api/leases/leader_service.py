@@ -58,3 +58,21 @@ class LeaderLeaseServicer(leases_pb2_grpc.LeaderLeaseServiceServicer):
     ) -> pb.AppendUniqueResponse:
         """See `Deduplication.append`."""
         return await self._deduplication.append(request, remaining_ms(context))
+
+    async def ApplyActions(  # noqa: N802
+        self, request: pb.ApplyActionsRequest, context: Any
+    ) -> pb.ApplyActionsResponse:
+        """See `LeaseLeader.apply`."""
+        return await self._leader.apply(request, remaining_ms(context))
+
+    async def AcceptLeases(  # noqa: N802
+        self, request: pb.AcceptLeasesRequest, context: Any
+    ) -> pb.AcceptLeasesResponse:
+        """See `LeaseLeader.accept`."""
+        return await self._leader.accept(request, remaining_ms(context))
+
+    async def AbandonLeases(  # noqa: N802
+        self, request: pb.AbandonLeasesRequest, context: Any
+    ) -> pb.AbandonLeasesResponse:
+        """See `LeaseLeader.abandon`."""
+        return await self._leader.abandon(request, remaining_ms(context))

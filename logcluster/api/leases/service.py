@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from logcluster.broker.leases.ports import LeasedRecord
 from logcluster.broker.requests.leases import LeaseRequests
 from logcluster.broker.requests.partitions import in_turns
 from logcluster.model.queues import LeaseOutcome
@@ -14,7 +16,7 @@ from logcluster.wire.record_messages import record_message
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
-_OUTCOMES: Final[dict[LeaseOutcome, pb.ReceiptOutcome.ValueType]] = {
+RECEIPT_OUTCOMES: Final[dict[LeaseOutcome, pb.ReceiptOutcome.ValueType]] = {
     "done": pb.RECEIPT_OUTCOME_DONE,
     "finished": pb.RECEIPT_OUTCOME_FINISHED,
     "expired": pb.RECEIPT_OUTCOME_EXPIRED,
@@ -36,17 +38,7 @@ class LeaseServicer(leases_pb2_grpc.LeaseServiceServicer):
         """Lease records, or wait for some. Cancellation: records may be leased."""
         records = await self._requests.receive(caller_of(context), request, context.time_remaining)
         response = pb.ReceiveLeasesResponse()
-        async for leased in in_turns(records, self._turns):
-            record = record_message(leased.key, leased.value, leased.headers)
-            record.offset, record.timestamp_ms = leased.offset, leased.timestamp_ms
-            response.leases.add(
-                partition=leased.partition,
-                record=record,
-                receipt=leased.receipt,
-                delivery_count=leased.delivery_count,
-                first_delivered_ms=leased.first_delivered_ms,
-                until_ms=leased.until_ms,
-            )
+        await add_leases(response.leases.add, records, self._turns)
         return response
 
     async def DeleteLeases(  # noqa: N802
@@ -54,14 +46,14 @@ class LeaseServicer(leases_pb2_grpc.LeaseServiceServicer):
     ) -> pb.DeleteLeasesResponse:
         """Finish leased records. Cancellation: they may be finished."""
         outcomes = await self._requests.delete(caller_of(context), request)
-        return pb.DeleteLeasesResponse(outcomes=[_OUTCOMES[outcome] for outcome in outcomes])
+        return pb.DeleteLeasesResponse(outcomes=[RECEIPT_OUTCOMES[outcome] for outcome in outcomes])
 
     async def ChangeLeases(  # noqa: N802
         self, request: pb.ChangeLeasesRequest, context: Context
     ) -> pb.ChangeLeasesResponse:
         """Set when leases end. Cancellation: they may be changed."""
         outcomes = await self._requests.change(caller_of(context), request)
-        return pb.ChangeLeasesResponse(outcomes=[_OUTCOMES[outcome] for outcome in outcomes])
+        return pb.ChangeLeasesResponse(outcomes=[RECEIPT_OUTCOMES[outcome] for outcome in outcomes])
 
     async def AppendOnce(self, request: pb.AppendOnceRequest, context: Context) -> pb.AppendOnceResponse:  # noqa: N802
         """Append records that are not duplicates. Cancellation: they may be stored."""
@@ -71,4 +63,19 @@ class LeaseServicer(leases_pb2_grpc.LeaseServiceServicer):
                 pb.StoredRecord(offset=one.offset, timestamp_ms=one.timestamp_ms, is_duplicate=one.is_duplicate)
                 for one in stored
             ]
+        )
+
+
+async def add_leases(add: Callable[..., pb.RecordLease], records: Sequence[LeasedRecord], turns: LoopBudget) -> None:
+    """Encode leased records, given the `add` method of a response's field."""
+    async for leased in in_turns(records, turns):
+        record = record_message(leased.key, leased.value, leased.headers)
+        record.offset, record.timestamp_ms = leased.offset, leased.timestamp_ms
+        add(
+            partition=leased.partition,
+            record=record,
+            receipt=leased.receipt,
+            delivery_count=leased.delivery_count,
+            first_delivered_ms=leased.first_delivered_ms,
+            until_ms=leased.until_ms,
         )

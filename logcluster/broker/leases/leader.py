@@ -11,18 +11,31 @@ from logcluster.broker.queues.bodies import Reservation, response_size_bytes
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
+from logcluster.core.queues.attempts import is_worker_attempt
+from logcluster.core.queues.deliveries import Settlement
 from logcluster.core.queues.leases import Lease
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.receipts import issue_receipt, verify_receipt
-from logcluster.model.errors import RequestTimedOut
+from logcluster.model.errors import ConcurrentTransactions, RequestTimedOut
 from logcluster.model.limits import MIB
-from logcluster.model.queues import LateDelete, LeaseOutcome
+from logcluster.model.queues import LateDelete, LeaseOutcome, SettlementKind
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import messaging_pb2
+from logcluster.wire.transaction_identity import transaction_from_message
 
 RESPONSE_SIZE_BYTES_MAX: Final = 12 * MIB
 """Only the first record of a response may exceed it."""
 READ_WAIT_MS: Final = 1_000
 """How long a request waits for the reader to reach the records that were committed before it."""
+TRANSACTION_WAIT_MS: Final = 2_000
+"""How long a request waits for the end of a transaction, which its client may have learned before the queue."""
+SETTLEMENT_KINDS: Final[dict[int, SettlementKind]] = {
+    messaging_pb2.SETTLE_ACTION_ACKNOWLEDGE: "accept",
+    messaging_pb2.SETTLE_ACTION_RETRY: "release",
+    messaging_pb2.SETTLE_ACTION_REJECT: "reject",
+    messaging_pb2.SETTLE_ACTION_EXTEND: "renew",
+    messaging_pb2.SETTLE_ACTION_RELEASE: "release",
+}
 
 
 class LeaseLeader:
@@ -40,7 +53,12 @@ class LeaseLeader:
     async def start(self, request: pb.StartLeasesRequest, timeout_ms: int) -> pb.StartLeasesResponse:
         """Lease records. Cancellation: they stay leased only if the request has an attempt ID."""
         self._queues.environment.on_lease_request(request.queue.group, 0)
-        queue, _ = await self._caught_up(request.queue, request.count_max, timeout_ms)
+        if request.is_search:
+            queue, core = await self._loaded(request.queue, timeout_ms)
+            if not core.leases.has_attempt(request.attempt):
+                return pb.StartLeasesResponse()
+        else:
+            queue, _ = await self._caught_up(request.queue, request.count_max, timeout_ms)
         # Waiting for memory comes first, so that it does not shorten the leases.
         async with queue.reader.reserve(request.count_max, RESPONSE_SIZE_BYTES_MAX) as reservation:
             return await self._lease(queue, request, reservation, timeout_ms)
@@ -50,11 +68,12 @@ class LeaseLeader:
     ) -> pb.StartLeasesResponse:
         core, pools = await queue.require_core(timeout_ms=timeout_ms), self._queues.environment.pools
         size_bytes_max = response_size_bytes(pools["connection_buffers"], request.queue.user, RESPONSE_SIZE_BYTES_MAX)
+        size_bytes_max = min(size_bytes_max, request.size_bytes_max or size_bytes_max)
         count = min(request.count_max, max(1, size_bytes_max // queue.record_size_bytes))
-        if queue.is_holding_back:
+        if queue.is_holding_back or request.is_search:
             count = 0
-        wall_ms = self._clock.now_ms()
-        leases = core.lease(count, request.lease_ms, request.attempt, self._clock.monotonic_ms(), wall_ms)
+        now_ms, wall_ms = self._clock.monotonic_ms(), self._clock.now_ms()
+        leases = core.lease(count, request.lease_ms, request.attempt, now_ms, wall_ms, call_id=request.call_id)
         queue.look_again()
         response = pb.StartLeasesResponse()
         if not leases:
@@ -71,12 +90,14 @@ class LeaseLeader:
             portions.clear()
             reservation.resize(size_bytes)
             if len(sent) < len(leases):
-                core.leases.give_back(sorted(set(leases).difference(sent)))
+                _give_back(core, request, sorted(set(leases).difference(sent)))
             await _keep(queue, timeout_ms)
         except BaseException:
-            if not request.attempt:  # otherwise an earlier attempt may have reached the client, or a later one will
+            if not request.attempt:
                 core.leases.give_back(leases)
-                queue.touch()
+            else:
+                core.leases.abandon(request.attempt, request.call_id)
+            queue.touch()
             raise
         partition = queue.name.partition
         response.records.receipts.extend([issue_receipt(key, partition, lease[0], lease[1]) for lease in sent])
@@ -95,8 +116,7 @@ class LeaseLeader:
     async def settle(self, request: pb.SettleLeasesRequest, timeout_ms: int) -> pb.SettleLeasesResponse:
         """Delete records, or change their leases. Cancellation: it may be done."""
         self._queues.environment.on_lease_request(request.queue.group, 0)
-        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
-        core = await queue.require_core(timeout_ms=timeout_ms)
+        queue, core = await self._loaded(request.queue, timeout_ms)
         leases, now_ms, wall_ms = core.leases, self._clock.monotonic_ms(), self._clock.now_ms()
         core.expire(now_ms, wall_ms)
         deliveries = [verify_receipt(leases.key, receipt) for receipt in request.receipts]
@@ -117,6 +137,61 @@ class LeaseLeader:
         await _keep(queue, timeout_ms)
         return pb.SettleLeasesResponse(outcomes=outcomes)
 
+    async def apply(self, request: pb.ApplyActionsRequest, timeout_ms: int) -> pb.ApplyActionsResponse:
+        """Apply the actions of a worker in order. Cancellation: it may be done."""
+        self._queues.environment.on_lease_request(request.queue.group, 0)
+        queue, core = await self._loaded(request.queue, timeout_ms)
+        actions = [(action, verify_receipt(core.leases.key, action.receipt)) for action in request.actions]
+        ending = [delivery for one, delivery in actions if delivery and SETTLEMENT_KINDS[one.action] != "renew"]
+        await queue.changed.until(
+            lambda: queue.is_over or not core.transactions.holds_lease(ending), TRANSACTION_WAIT_MS
+        )
+        await queue.require_core(timeout_ms=timeout_ms)
+        times = self._clock.monotonic_ms(), self._clock.now_ms()
+        core.expire(*times)
+        outcomes = [
+            "invalid" if delivery is None else core.lease_settlements.apply(_settlement(action, *delivery), *times)
+            for action, delivery in actions
+        ]
+        core.require_write()
+        queue.look_again()
+        await _keep(queue, timeout_ms)
+        return pb.ApplyActionsResponse(outcomes=outcomes)
+
+    async def accept(self, request: pb.AcceptLeasesRequest, timeout_ms: int) -> pb.AcceptLeasesResponse:
+        """Hold leased records until a transaction ends. Cancellation: it may be done.
+
+        Raises:
+            ConcurrentTransactions: another transaction still holds one of them.
+        """
+        transaction = transaction_from_message(request.transaction)
+        queue, core = await self._loaded(request.queue, timeout_ms)
+        deliveries = [one for receipt in request.receipts if (one := verify_receipt(core.leases.key, receipt))]
+
+        def is_free() -> bool:
+            return queue.is_over or not core.transactions.holds_lease(deliveries, other_than=transaction)
+
+        await queue.changed.until(is_free, TRANSACTION_WAIT_MS)
+        await self._queues.transactions.join(queue, transaction, timeout_ms=timeout_ms)
+        await queue.require_core(timeout_ms=timeout_ms)
+        if not is_free():
+            raise ConcurrentTransactions("a record was accepted in another transaction, which has not ended")
+        core.expire(self._clock.monotonic_ms(), self._clock.now_ms())
+        are_valid = len(deliveries) == len(request.receipts)
+        is_accepted = are_valid and core.transactions.accept_leases(deliveries, transaction)
+        core.require_write()
+        queue.touch()
+        await _keep(queue, timeout_ms)
+        return pb.AcceptLeasesResponse(is_accepted=is_accepted)
+
+    async def abandon(self, request: pb.AbandonLeasesRequest, timeout_ms: int) -> pb.AbandonLeasesResponse:
+        """Give back the leases of a call whose response was not passed on. Cancellation: atomic."""
+        queue = self._queues.loaded(request.queue.group, self._queues.leadership(request.queue))
+        if queue is not None and queue.core is not None:
+            queue.core.leases.abandon(request.attempt, request.call_id)
+            queue.touch()
+        return pb.AbandonLeasesResponse()
+
     async def peek(self, request: pb.PeekVisibleRequest, timeout_ms: int) -> pb.PeekVisibleResponse:
         """Return the records that would be leased next. Cancellation: atomic."""
         queue, core = await self._caught_up(request.queue, request.count_max, timeout_ms)
@@ -131,8 +206,7 @@ class LeaseLeader:
 
     async def count(self, request: pb.CountUnfinishedRequest, timeout_ms: int) -> pb.CountUnfinishedResponse:
         """Count the unfinished records. Cancellation: atomic."""
-        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
-        core = await queue.require_core(timeout_ms=timeout_ms)
+        queue, core = await self._loaded(request.queue, timeout_ms)
         queue.reader.follow_delay()
         queue.reader.read_on()
         await queue.changed.until(lambda: not (queue.reader.is_reading or queue.reader.is_delay_pending), READ_WAIT_MS)
@@ -152,6 +226,10 @@ class LeaseLeader:
         remaining_ms = await waiting.prepare_purge(queue, self._queues.environment, timeout_ms=timeout_ms)
         await waiting.purge(queue, self._queues.environment, timeout_ms=remaining_ms, includes_leased=True)
         return pb.PurgeUnfinishedResponse()
+
+    async def _loaded(self, name: pb.LedPartition, timeout_ms: int) -> tuple[QueuePartitionDriver, QueuePartitionState]:
+        queue = self._queues.open(name.group, name, name.user)
+        return queue, await queue.require_core(timeout_ms=timeout_ms)
 
     async def _caught_up(
         self, name: pb.LedPartition, count: int, timeout_ms: int
@@ -173,6 +251,25 @@ class LeaseLeader:
             await queue.changed.until(is_ready, min(timeout_ms, 2 * READ_WAIT_MS))
             await queue.require_core(timeout_ms=timeout_ms)
         return queue, core
+
+
+def _settlement(action: messaging_pb2.ReceiptAction, offset: int, delivery_count: int) -> Settlement:
+    return Settlement(
+        (offset,),
+        delivery_count,
+        SETTLEMENT_KINDS[action.action],
+        is_returned=action.action == messaging_pb2.SETTLE_ACTION_RELEASE,
+        delay_ms=action.delay_ms if action.HasField("delay_ms") else None,
+        error=action.reason.partition(": ")[0],
+        reason=action.reason,
+    )
+
+
+def _give_back(core: QueuePartitionState, request: pb.StartLeasesRequest, unsent: Sequence[Lease]) -> None:
+    if is_worker_attempt(request.attempt):
+        core.leases.abandon(request.attempt, request.call_id, unsent)
+    else:
+        core.leases.give_back(unsent)
 
 
 async def _keep(queue: QueuePartitionDriver, timeout_ms: int) -> None:

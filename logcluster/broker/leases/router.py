@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
@@ -22,6 +21,7 @@ from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.core.metadata.feature_levels import LEASES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.core.queues.attempts import attempt_of
 from logcluster.core.queues.receipts import partition_of_receipt
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import (
@@ -43,6 +43,7 @@ from logcluster.record.compression import Compression
 from logcluster.record.queue_records import decode_joined
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.wakeups import Interrupter
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb, leases_pb2_grpc
 
 POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=5_000)
@@ -99,19 +100,24 @@ class LeaseRouter:
         self._scope = scope
         self._polls: dict[LeasedQueue, Polls] = {}
         self._stubs: dict[int, tuple[grpc.aio.Channel, Any]] = {}
+        self._interrupters: dict[int, Interrupter] = {}
+        """By the ID of the broker that the calls wait for."""
         self._starts = Combiner(self._start_for_all, scope=scope, on_unclaimed=self._release_unclaimed)
         self._deletions = Combiner(self._delete_for_all, scope=scope)
         self._receive_count = 0
-        self._is_ending = False
+        self.is_ending = False
 
     def end_waits(self) -> None:
         """The broker shuts down: answer the waiting polls, and let no others wait."""
-        self._is_ending = True
+        self.is_ending = True
         for polls in self._polls.values():
             polls.end_waits()
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Stop waiting for leaders that may have been replaced."""
+        for broker_id in list(self._interrupters):
+            if broker_id not in image.brokers or image.brokers[broker_id].is_fenced:
+                self._interrupters.pop(broker_id).interrupt()
         changed = {(one.topic_id, one.partition) for one in delta.changed_partitions} if self._polls else set()
         for queue, polls in self._polls.items():
             for partition, watch in polls.watches.items():
@@ -131,12 +137,12 @@ class LeaseRouter:
         is_unordered: bool = False,
     ) -> list[LeasedRecord]:
         deadline_ms = self._clock.monotonic_ms() + wait_ms
-        attempt = _hash(attempt_id) if attempt_id else 0
+        attempt = attempt_of(attempt_id) if attempt_id else 0
         self._receive_count += 1
         # A repeated attempt must ask the partitions in the same order.
-        partitions = asked = self._partitions(queue, attempt or self._receive_count)
-        if wait_ms and not attempt and (polls := self._polls.get(queue)) is not None:
-            asked = [partition for partition in partitions if partition not in polls.watches]
+        partitions = asked = self.partitions(queue, attempt or self._receive_count)
+        if wait_ms and not attempt:
+            asked = self.unwatched(queue, partitions)
         while True:
             is_at_limit = False
             for partition in asked:
@@ -155,23 +161,32 @@ class LeaseRouter:
                     topic=queue.topic,
                 )
             remaining_ms = deadline_ms - self._clock.monotonic_ms()
-            if remaining_ms <= 0 or self._is_ending:
+            if remaining_ms <= 0 or self.is_ending:
                 return []
-            self._pool.check(queue.user, size_bytes := POLL_SIZE_BYTES + 8 * len(partitions))
-            self._pool.add(queue.user, size_bytes)
-            try:
-                woken = await self._polls_of(queue).wait(partitions, count_max, remaining_ms)
-            finally:
-                self._pool.add(queue.user, -size_bytes)
+            woken = await self.wait(queue, partitions, count_max, remaining_ms)
             if woken is None:
                 return []
             asked = [woken]
 
+    async def wait(self, queue: LeasedQueue, partitions: Sequence[int], count_max: int, wait_ms: int) -> int | None:
+        """As `Polls.wait`, within the user's share."""
+        self._pool.check(queue.user, size_bytes := POLL_SIZE_BYTES + 8 * len(partitions))
+        self._pool.add(queue.user, size_bytes)
+        try:
+            return await self._polls_of(queue).wait(partitions, count_max, wait_ms)
+        finally:
+            self._pool.add(queue.user, -size_bytes)
+
+    def unwatched(self, queue: LeasedQueue, partitions: list[int]) -> list[int]:
+        """Leave out the partitions whose leaders will report their next records anyway."""
+        polls = self._polls.get(queue)
+        return partitions if polls is None else [one for one in partitions if one not in polls.watches]
+
     async def _start(self, terms: _Terms, count_max: int, attempt: int = 0) -> _Started:
-        name = _name(terms.queue, terms.partition)
+        name = led_partition(terms.queue, terms.partition)
         request = pb.StartLeasesRequest(queue=name, count_max=count_max, lease_ms=terms.lease_ms, attempt=attempt)
-        response = await self._call(name, "StartLeases", self._leader.start, request)
-        return _Started(_decode(terms.partition, response.records), response.is_at_limit)
+        response = await self.call(name, "StartLeases", self._leader.start, request)
+        return _Started(decode_leases(terms.partition, response.records), response.is_at_limit)
 
     async def _start_for_all(self, terms: _Terms, counts: Sequence[int]) -> list[_Started]:
         started = await self._start(terms, sum(counts))
@@ -188,7 +203,11 @@ class LeaseRouter:
         if started.records:
             self._scope.spawn(release(), name="release")
 
-    def _partitions(self, queue: LeasedQueue, rotation: int) -> list[int]:
+    def partition_count(self, queue: LeasedQueue) -> int:
+        topic = self._image().topics.get(queue.topic_id)
+        return 1 if topic is None else len(topic.partitions)
+
+    def partitions(self, queue: LeasedQueue, rotation: int) -> list[int]:
         """The partitions to ask, in order. Those without a leader are left out, unless none has one."""
         topic = self._image().topics.get(queue.topic_id)
         if topic is None or len(topic.partitions) == 1:
@@ -210,7 +229,7 @@ class LeaseRouter:
         return polls
 
     async def _await_available(self, queue: LeasedQueue, partition: int) -> int:
-        request = pb.AwaitAvailableRequest(queue=_name(queue, partition), wait_ms=WATCH_MS)
+        request = pb.AwaitAvailableRequest(queue=led_partition(queue, partition), wait_ms=WATCH_MS)
         try:
             response: pb.AwaitAvailableResponse = await self._peers.call_once(
                 await self._locate(request.queue),
@@ -245,18 +264,12 @@ class LeaseRouter:
         late: LateDelete = "never",
         is_release: bool = False,
     ) -> list[LeaseOutcome]:
-        by_partition: dict[int | None, list[int]] = {}
-        for index, receipt in enumerate(receipts):
-            by_partition.setdefault(partition_of_receipt(receipt), []).append(index)
-        topic = self._image().topics.get(queue.topic_id)
         outcomes: list[LeaseOutcome] = ["invalid"] * len(receipts)
-        for partition, indexes in by_partition.items():
-            if partition is None or partition >= (1 if topic is None else len(topic.partitions)):
-                continue
+        for partition, indexes in self.by_partition(queue, receipts).items():
             some = [receipts[index] for index in indexes]
             if durations_ms or is_release or len(some) > COMBINED_RECEIPTS_MAX:
                 request = pb.SettleLeasesRequest(
-                    queue=_name(queue, partition),
+                    queue=led_partition(queue, partition),
                     receipts=some,
                     lease_ms=[durations_ms[index] for index in indexes] if durations_ms else None,
                     late=late,
@@ -269,17 +282,26 @@ class LeaseRouter:
                 outcomes[index] = outcome
         return outcomes
 
+    def by_partition(self, queue: LeasedQueue, receipts: Sequence[str]) -> dict[int, list[int]]:
+        """Group the indexes of receipts. Those that name no partition of the queue are left out."""
+        indexes: dict[int, list[int]] = {}
+        count = self.partition_count(queue)
+        for index, receipt in enumerate(receipts):
+            if (partition := partition_of_receipt(receipt)) is not None and partition < count:
+                indexes.setdefault(partition, []).append(index)
+        return indexes
+
     async def _delete_for_all(
         self, key: tuple[LeasedQueue, int, LateDelete], calls: Sequence[Sequence[str]]
     ) -> list[list[LeaseOutcome]]:
         queue, partition, late = key
         receipts = [receipt for some in calls for receipt in some]
-        request = pb.SettleLeasesRequest(queue=_name(queue, partition), receipts=receipts, late=late)
+        request = pb.SettleLeasesRequest(queue=led_partition(queue, partition), receipts=receipts, late=late)
         return _split(await self._settle_in_partition(request), map(len, calls))
 
     async def _settle_in_partition(self, request: pb.SettleLeasesRequest) -> Sequence[LeaseOutcome]:
         unknown: list[LogClusterError] = []
-        response = await self._call(request.queue, "SettleLeases", self._leader.settle, request, unknown.append)
+        response = await self.call(request.queue, "SettleLeases", self._leader.settle, request, unknown.append)
         outcomes = cast("Sequence[LeaseOutcome]", response.outcomes)
         if not unknown:
             return outcomes
@@ -292,19 +314,19 @@ class LeaseRouter:
     # Other requests.
 
     async def peek(self, queue: LeasedQueue, partition: int, *, count_max: int) -> list[LeasedRecord]:
-        request = pb.PeekVisibleRequest(queue=_name(queue, partition), count_max=count_max)
-        response = await self._call(request.queue, "PeekVisible", self._leader.peek, request)
-        records = {record.offset: record for record in _decode(partition, response.records)}
+        request = pb.PeekVisibleRequest(queue=led_partition(queue, partition), count_max=count_max)
+        response = await self.call(request.queue, "PeekVisible", self._leader.peek, request)
+        records = {record.offset: record for record in decode_leases(partition, response.records)}
         return [records[offset] for offset in response.offsets if offset in records]
 
     async def count(self, queue: LeasedQueue, partition: int) -> LeaseCounts:
-        request = pb.CountUnfinishedRequest(queue=_name(queue, partition))
-        response = await self._call(request.queue, "CountUnfinished", self._leader.count, request)
+        request = pb.CountUnfinishedRequest(queue=led_partition(queue, partition))
+        response = await self.call(request.queue, "CountUnfinished", self._leader.count, request)
         return LeaseCounts(response.visible, response.in_flight, response.delayed)
 
     async def purge(self, queue: LeasedQueue, partition: int) -> None:
-        request = pb.PurgeUnfinishedRequest(queue=_name(queue, partition))
-        await self._call(
+        request = pb.PurgeUnfinishedRequest(queue=led_partition(queue, partition))
+        await self.call(
             request.queue, "PurgeUnfinished", self._leader.purge, request, _raise, is_late=self._pauses.watch()
         )
 
@@ -316,12 +338,12 @@ class LeaseRouter:
             raise MessageTooLarge(f"the records of one request must not exceed {BATCH_SIZE_BYTES_MAX} bytes")
         name = pb.LedPartition(topic=topic, topic_id=topic_id, partition=partition, user=user)
         request = pb.AppendUniqueRequest(partition=name, batch=builder.build())
-        response = await self._call(name, "AppendUnique", self._deduplication.append, request)
+        response = await self.call(name, "AppendUnique", self._deduplication.append, request)
         return list(map(StoredOnce, response.offsets, response.timestamps_ms, response.are_duplicates))
 
     # Reaching the leader.
 
-    async def _call(
+    async def call(
         self,
         name: pb.LedPartition,
         method: str,
@@ -330,7 +352,10 @@ class LeaseRouter:
         on_unknown_outcome: Callable[[LogClusterError], None] | None = None,
         *,
         is_late: Callable[[], bool] = lambda: False,
+        is_interruptible: bool = False,
     ) -> Response:
+        """Call a partition's leader, with retries. An interruptible call stops waiting for a broker that is fenced."""
+        remote = partial(self._call_until_fenced, name) if is_interruptible else self._call_remotely
         topic_id = TopicId(name.topic_id)
         self._image().check_feature_level(LEASES_LEVEL, "leases and message IDs")
 
@@ -343,7 +368,7 @@ class LeaseRouter:
             return await self._peers.call(
                 partial(self._locate, name),
                 local=partial(local, request),
-                remote=partial(self._call_remotely, method, request),
+                remote=partial(remote, method, request),
                 policy=POLICY,
                 timeout_ms=REQUEST_DEADLINE_MS_DEFAULT,
                 is_retriable=is_retriable,
@@ -365,6 +390,13 @@ class LeaseRouter:
     async def _locate(self, name: pb.LedPartition) -> BrokerRegistration:
         return find_leader(self._image(), name.topic, TopicId(name.topic_id), name.partition)
 
+    async def _call_until_fenced(
+        self, name: pb.LedPartition, method: str, request: object, channel: grpc.aio.Channel, timeout_ms: int
+    ) -> Any:
+        leader = await self._locate(name)
+        async with self._interrupters.setdefault(leader.broker_id, Interrupter()).guard():
+            return await self._call_remotely(method, request, channel, timeout_ms)
+
     def _call_remotely(self, method: str, request: object, channel: grpc.aio.Channel, timeout_ms: int) -> Any:
         known = self._stubs.get(id(channel))
         if known is None:
@@ -383,17 +415,13 @@ def _split(items: Iterable[Item], counts: Iterable[int]) -> list[list[Item]]:
     return [list(islice(remaining, count)) for count in counts]
 
 
-def _hash(attempt_id: str) -> int:
-    return int.from_bytes(blake2b(attempt_id.encode(), digest_size=8).digest(), "big", signed=True) or 1
-
-
-def _name(queue: LeasedQueue, partition: int) -> pb.LedPartition:
+def led_partition(queue: LeasedQueue, partition: int) -> pb.LedPartition:
     return pb.LedPartition(
         topic=queue.topic, topic_id=queue.topic_id, partition=partition, group=queue.group, user=queue.user
     )
 
 
-def _decode(partition: int, leased: pb.LeasedBatches) -> list[LeasedRecord]:
+def decode_leases(partition: int, leased: pb.LeasedBatches) -> list[LeasedRecord]:
     records = [record for batch in leased.batches for record in decode_joined(batch, check_crc=False)]
     receipts, until_ms, new = leased.receipts or [""] * len(records), leased.until_ms, tuple.__new__
     return [

@@ -108,7 +108,7 @@ class LocalQueues:
             was_paused=was_paused,
             may_be_replaced=may_be_replaced,
         )
-        self._transactions = QueueTransactions(add_to_transaction, clock=clock)
+        self.transactions = QueueTransactions(add_to_transaction, clock=clock)
         self._topic_groups = TopicGroups(self._environment)
         self._groups: dict[str, GroupQueues] = {}
         self._deleting: dict[str, int] = {}
@@ -501,7 +501,7 @@ class LocalQueues:
             queue.settle(session_id, settlements, notify)
         else:
             self._scope.spawn(
-                self._transactions.accept(
+                self.transactions.accept(
                     queue, session_id, settlements, transaction, notify, timeout_ms=STATE_TIMEOUT_MS
                 ),
                 name="accept",
@@ -529,7 +529,7 @@ class LocalQueues:
             queue = self.group(name.group).load(leadership)
             remaining_ms = max(1, deadline_ms - self._clock.monotonic_ms())
             try:
-                await self._transactions.end(queue, transaction, outcome, timeout_ms=remaining_ms)
+                await self.transactions.end(queue, transaction, outcome, timeout_ms=remaining_ms)
             finally:
                 if leadership.replica.config.standby_source:
                     queue.close()

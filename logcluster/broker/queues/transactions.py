@@ -69,28 +69,21 @@ class QueueTransactions:
         Cancellation: they may be held back; nobody is told.
         """
         try:
-            refused = await self._accept(queue, session_id, settlements, transaction, timeout_ms=timeout_ms)
+            await self.join(queue, transaction, timeout_ms=timeout_ms)
+            refused = _accept_now(queue, transaction, session_id, settlements)
             await queue.keep()
         except LogClusterError as error:
             notify([], error)
         else:
             notify(refused, None)
 
-    async def _accept(
-        self,
-        queue: QueuePartitionDriver,
-        session_id: str,
-        settlements: Sequence[Settlement],
-        transaction: TransactionIdentity,
-        *,
-        timeout_ms: int,
-    ) -> list[Refusal]:
+    async def join(self, queue: QueuePartitionDriver, transaction: TransactionIdentity, *, timeout_ms: int) -> None:
+        """Add a queue to a transaction. The caller must accept its records in the same turn of the event loop."""
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # A leader that was deposed cannot load the state any more. So it never asks after its successor has.
         core = await queue.require_core(timeout_ms=timeout_ms)
         if transaction not in core.transactions:
             await self._enrol(queue, transaction, timeout_ms=max(1, deadline_ms - self._clock.monotonic_ms()))
-        return _accept_now(queue, transaction, session_id, settlements)
 
     async def _enrol(self, queue: QueuePartitionDriver, transaction: TransactionIdentity, *, timeout_ms: int) -> None:
         """Return when the coordinator knows the queue, and has not ended the transaction since."""

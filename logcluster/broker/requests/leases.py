@@ -2,29 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sized
+from collections.abc import Callable, Sequence, Sized
 from typing import Final
 
+from logcluster.broker.leases.leader import SETTLEMENT_KINDS
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, Leases, StoredOnce
+from logcluster.broker.leases.workers import Demand, LeaseWorkers
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.metadata.image import MetadataImage, TopicImage
+from logcluster.core.metadata.named_queues import policy_of_group
 from logcluster.model.abbreviation import NAME_LENGTH_MAX
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRecord, InvalidRequest, LogClusterError, UnknownTopicOrPartition
 from logcluster.model.header_names import MESSAGE_ID_HEADER
-from logcluster.model.limits import LEASE_MS_MAX, LEASE_WAIT_MS_MAX, LEASED_AT_ONCE_MAX, MESSAGE_ID_SIZE_BYTES_MAX
+from logcluster.model.limits import (
+    LEASE_MS_MAX,
+    LEASE_WAIT_MS_MAX,
+    LEASED_AT_ONCE_MAX,
+    MESSAGE_ID_SIZE_BYTES_MAX,
+    MIB,
+    QUEUE_TEXT_LENGTH_MAX,
+)
 from logcluster.model.names import check_group_id
 from logcluster.model.queues import LeaseOutcome
 from logcluster.model.routing.messages import Message
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.header_filter import HeaderFilter
-from logcluster.wire.gen.logcluster.v1 import leases_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import leases_pb2 as pb, messaging_pb2
 from logcluster.wire.record_messages import record_parts
 
 ATTEMPT_ID_LENGTH_MAX: Final = 128
 APPENDED_HEADERS_MAX: Final = 16_000
 """In one request, which is converted in one turn of the event loop."""
+WORK_SIZE_BYTES_MAX: Final = 4 * MIB
 _RESPONSE_MS: Final = 500
 """A wait ends this long before the caller's deadline, so that it gets an empty response instead of a timeout."""
 
@@ -38,6 +50,7 @@ class LeaseRequests:
     def __init__(
         self,
         leases: Leases,
+        workers: LeaseWorkers,
         *,
         image: Callable[[], MetadataImage],
         access: Access,
@@ -45,6 +58,7 @@ class LeaseRequests:
         storage: StorageQuotas,
     ) -> None:
         self._leases = leases
+        self._workers = workers
         self._image = image
         self._access = access
         self._quotas = quotas
@@ -55,21 +69,34 @@ class LeaseRequests:
     ) -> list[LeasedRecord]:
         """Lease records, which count against `consumer_byte_rate`. Cancellation: records may be leased."""
         queue = self._queue(caller, request.group, request.topic)
-        _check_range("max_records", request.max_records, 1, LEASED_AT_ONCE_MAX)
-        _check_range("lease_ms", request.lease_ms, 0, LEASE_MS_MAX)
-        _check_range("max_wait_ms", request.max_wait_ms, 0, LEASE_WAIT_MS_MAX)
-        _check_range("the length of attempt_id", len(request.attempt_id), 0, ATTEMPT_ID_LENGTH_MAX)
+        _check_receive(request)
         self._quotas.browsing(caller)
-        wait_ms = request.max_wait_ms
-        if (remaining_s := time_remaining_s()) is not None:
-            wait_ms = max(0, min(wait_ms, int(remaining_s * 1000) - _RESPONSE_MS))
         records = await self._leases.receive(
             queue,
             count_max=request.max_records,
             lease_ms=request.lease_ms,
-            wait_ms=wait_ms,
+            wait_ms=_wait_ms(request.max_wait_ms, time_remaining_s()),
             attempt_id=request.attempt_id,
         )
+        return await self._hand_over(caller, queue, records)
+
+    async def receive_work(
+        self, caller: Caller, request: messaging_pb2.ReceiveRequest, time_remaining_s: TimeRemaining
+    ) -> tuple[list[LeasedRecord], int]:
+        """Lease records to a worker, and also return the leases' duration. Cancellation: they are given back."""
+        queue = self._queue(caller, request.group, request.topic)
+        _check_receive(request)
+        allowance = await self._quotas.fetching(caller, WORK_SIZE_BYTES_MAX, request.max_wait_ms)
+        self._quotas.browsing(caller)  # after an empty response, the client would give up the leases of its attempt
+        lease_ms = request.lease_ms or min(policy_of_group(self._image(), queue.group).lock_duration_ms, LEASE_MS_MAX)
+        records = await self._workers.receive(
+            Demand(queue, request.max_records, allowance.size_bytes_max, lease_ms, request.attempt_id),
+            wait_ms=_wait_ms(request.max_wait_ms, time_remaining_s()),
+            is_retry=request.is_retry,
+        )
+        return await self._hand_over(caller, queue, records), lease_ms
+
+    async def _hand_over(self, caller: Caller, queue: LeasedQueue, records: list[LeasedRecord]) -> list[LeasedRecord]:
         if not records:
             return records
         try:
@@ -92,6 +119,35 @@ class LeaseRequests:
         _check_count(request.receipts)
         _check_range("lease_ms", request.lease_ms, 0, LEASE_MS_MAX)
         return await self._leases.change(queue, [(receipt, request.lease_ms) for receipt in request.receipts])
+
+    async def settle(self, caller: Caller, request: messaging_pb2.SettleRequest) -> list[LeaseOutcome]:
+        """Apply the actions of a worker. Cancellation: it may be done."""
+        queue = self._queue(caller, request.group, request.topic)
+        _check_count(request.actions)
+        for action in request.actions:
+            if action.action not in SETTLEMENT_KINDS:
+                raise InvalidRequest(f"{action.action} is not an action", hint="set `action` for every receipt")
+            if action.delay_ms < 0:
+                raise InvalidRequest(f"delay_ms must not be negative, but is {action.delay_ms}")
+            action.reason = action.reason[:QUEUE_TEXT_LENGTH_MAX]
+        return await self._workers.settle(queue, request.actions)
+
+    async def accept_in_transaction(
+        self, caller: Caller, group: str, topic: str, receipts: Sequence[str], transaction: TransactionIdentity
+    ) -> bool:
+        """Finish leased records when a transaction commits. After an abort, their leases continue.
+
+        Returns:
+            False if one of the leases is no longer held. The transaction must then be aborted.
+
+        Raises:
+            ConcurrentTransactions: another transaction still holds one of the records.
+        Cancellation: it may be done.
+        """
+        self._access.check(caller, Operation.WRITE_TRANSACTIONAL_ID, transaction.transactional_id)
+        queue = self._queue(caller, group, topic)
+        _check_count(receipts)
+        return await self._workers.accept(queue, receipts, transaction)
 
     async def append_once(
         self, caller: Caller, request: pb.AppendOnceRequest, time_remaining_s: TimeRemaining
@@ -146,6 +202,17 @@ def _message(item: pb.IdentifiedRecord, header_filter: HeaderFilter | None) -> M
             raise InvalidRecord("the message ID is reserved for move tasks", hint="choose another ID")
         others = header_filter.apply(key, others)
     return Message(key, value, [*others, (MESSAGE_ID_HEADER, message_id)])
+
+
+def _wait_ms(wanted_ms: int, remaining_s: float | None) -> int:
+    return wanted_ms if remaining_s is None else max(0, min(wanted_ms, int(remaining_s * 1000) - _RESPONSE_MS))
+
+
+def _check_receive(request: pb.ReceiveLeasesRequest | messaging_pb2.ReceiveRequest) -> None:
+    _check_range("max_records", request.max_records, 1, LEASED_AT_ONCE_MAX)
+    _check_range("lease_ms", request.lease_ms, 0, LEASE_MS_MAX)
+    _check_range("max_wait_ms", request.max_wait_ms, 0, LEASE_WAIT_MS_MAX)
+    _check_range("the length of attempt_id", len(request.attempt_id), 0, ATTEMPT_ID_LENGTH_MAX)
 
 
 def _check_count(items: Sized) -> None:

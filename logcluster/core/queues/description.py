@@ -52,7 +52,7 @@ def describe_record(
         state = "delayed"
     return RecordDescription(
         state=state,
-        delivery_count=history.delivery_count + (lock is not None),
+        delivery_count=history.delivery_count + (lock is not None or history.lease is not None),
         failure_count=history.failure_count,
         last_reason=history.last_reason,
         not_before_ms=history.not_before_ms if state == "delayed" else 0,

@@ -4,7 +4,9 @@ A leased record is a tracked record with a `LeaseTerm`, and is locked for a sess
 reports a decision only when it is stored, so a new leader hides every record that a client believes to be hidden.
 
 With key order, consecutive records of one key are leased together. None of that key is available until all of these
-leases have ended.
+leases have ended. A worker gets only one record of each key; see `attempts`.
+
+A record that is accepted in an open transaction keeps its lease but has no lock, so only the transaction can end it.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock
+from logcluster.core.queues.attempts import is_worker_attempt
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.delivery_states import DeliveryHistory
@@ -39,7 +42,7 @@ class Leases:
         key: signs the receipts. It is empty until the first lease, and is stored with that.
     """
 
-    __slots__ = ("_attempts", "_backlog", "_counts", "_kept", "_locks", "key")
+    __slots__ = ("_attempts", "_backlog", "_calls", "_counts", "_kept", "_locks", "key")
 
     def __init__(
         self, backlog: Backlog, locks: AcquisitionLocks, counts: QueueCounts, *, key: bytes, now_ms: int, wall_ms: int
@@ -51,19 +54,32 @@ class Leases:
         self.key = key
         self._attempts: dict[int, dict[int, None]] = {}
         """The offsets that each attempt has leased, for as long as they are."""
+        self._calls: dict[int, bytes] = {}
+        """The call that started each attempt, while no other call can have shown its leases to a client."""
         stored: dict[LeaseTerm, list[DeliveryHistory]] = {}
         for history in self._kept.values():
             if history.lease is not None:
                 stored.setdefault(history.lease, []).append(history)
         for term, histories in stored.items():
-            # The former leader's clock may have been ahead, so a lease never gets more than its full duration.
-            self._lock(histories, now_ms, now_ms + min(term.until_ms - wall_ms, term.duration_ms))
+            locked = [history for history in histories if history.transaction is None]
+            self._lock(locked, now_ms, now_ms + _remaining_ms(term, wall_ms))
             self._remember(term, histories)
 
     @property
     def count(self) -> int:
         """The number of leased records."""
         return self._locks.leases.held_count
+
+    def is_current(self, offset: int, delivery_count: int) -> bool:
+        """Whether this delivery is a lease that has not ended."""
+        return offset in self._kept and _is_current(self._kept[offset], delivery_count)
+
+    def is_of_worker(self, offset: int) -> bool:
+        term = self._kept[offset].lease
+        return term is not None and is_worker_attempt(term.attempt)
+
+    def has_attempt(self, attempt: int) -> bool:
+        return attempt in self._attempts
 
     def delayed_count(self, wall_ms: int) -> int:
         """The number of delayed records, including those that also wait for their key."""
@@ -110,7 +126,7 @@ class Leases:
         is_delayed = self._backlog.not_before_ms(offset) > wall_ms
         return not is_delayed and offset not in self._locks.held and self._backlog.is_unhindered(offset)
 
-    def start(self, offsets: list[int], term: LeaseTerm, now_ms: int) -> list[Lease]:
+    def start(self, offsets: list[int], term: LeaseTerm, now_ms: int, call_id: bytes = b"") -> list[Lease]:
         """Lease records that have been taken out of the backlog."""
         backlog, states = self._backlog, self._backlog.delivery_states
         offsets.sort()
@@ -128,6 +144,8 @@ class Leases:
             if history.key_hash is not None:
                 backlog.leased_keys.setdefault(history.key_hash, []).append(history.offset)
         self._lock(histories, now_ms, now_ms + term.duration_ms)
+        if call_id and term.attempt not in self._attempts:
+            self._calls[term.attempt] = call_id
         self._remember(term, histories)
         return _describe(histories)
 
@@ -145,9 +163,11 @@ class Leases:
             del self._attempts[attempt][history.offset]
             if not self._attempts[attempt]:
                 del self._attempts[attempt]
+                self._calls.pop(attempt, None)
 
     def repeat(self, attempt: int, duration_ms: int, now_ms: int, wall_ms: int) -> list[Lease]:
         """Renew and return the leases of a recent attempt that have not ended."""
+        self._calls.pop(attempt, None)
         histories = [
             history
             for offset in sorted(self._attempts.get(attempt, ()))
@@ -159,14 +179,18 @@ class Leases:
 
     # Changing and ending.
 
-    def change(self, offset: int, delivery_count: int, duration_ms: int, now_ms: int, wall_ms: int) -> LeaseOutcome:
-        """Let a lease end after `duration_ms` from now."""
+    def change(
+        self, offset: int, delivery_count: int, duration_ms: int | None, now_ms: int, wall_ms: int
+    ) -> LeaseOutcome:
+        """Let a lease end after `duration_ms` from now. None repeats its last duration."""
         history = self._kept.get(offset)
         if history is None:
             return self._untracked(offset)
         if history.lease is None or not _is_current(history, delivery_count):
             return "expired"
-        if wall_ms + duration_ms > history.lease.started_ms + LEASE_MS_MAX:
+        duration_ms = history.lease.duration_ms if duration_ms is None else duration_ms
+        used_ms = 0 if self.is_of_worker(offset) else wall_ms - history.lease.started_ms
+        if used_ms + duration_ms > LEASE_MS_MAX:
             return "too-long"
         self._renew(history, duration_ms, now_ms, wall_ms)
         return "done"
@@ -175,8 +199,15 @@ class Leases:
         assert history.lease is not None
         history.lease = history.lease._replace(until_ms=wall_ms + duration_ms, duration_ms=duration_ms)
         self._backlog.delivery_states.change(history)
-        self._locks.drop(history.offset)
-        self._lock((history,), now_ms, now_ms + duration_ms)
+        if history.transaction is None:
+            self._locks.drop(history.offset)
+            self._lock((history,), now_ms, now_ms + duration_ms)
+
+    def resume(self, history: DeliveryHistory, now_ms: int, wall_ms: int) -> None:
+        """Lock a record again after its transaction has aborted, for the rest of its lease."""
+        assert history.lease is not None
+        self._backlog.delivery_states.change(history)
+        self._lock((history,), now_ms, now_ms + _remaining_ms(history.lease, wall_ms))
 
     def _untracked(self, offset: int) -> LeaseOutcome:
         return "finished" if self._backlog.is_passed(offset) and offset not in self._backlog.parked else "expired"
@@ -197,10 +228,12 @@ class Leases:
             else:
                 outcomes.append("expired")
         self._counts.accepted += len(accepted)
-        self._finish(list(accepted.values()))
+        self.finish(list(accepted.values()))
         return outcomes
 
     def _take_for_deletion(self, history: DeliveryHistory, delivery_count: int, late: LateDelete) -> bool:
+        if history.transaction is not None:
+            return False
         if history.lease is not None:
             if not _is_current(history, delivery_count) and late != "always":
                 return False
@@ -208,8 +241,7 @@ class Leases:
             return True
         if not history.delivery_count:  # the receipt is from before a rollback, which has reused the offset
             return False
-        is_decided_elsewhere = history.end_reason is not None or history.transaction is not None
-        if late == "never" or is_decided_elsewhere or history.offset in self._locks.held:
+        if late == "never" or history.end_reason is not None or history.offset in self._locks.held:
             return False
         self._backlog.withdraw(history.offset)
         return True
@@ -218,14 +250,15 @@ class Leases:
         """Finish the leased records among these, or all of them, because they are deleted or purged."""
         kept = self._kept
         chosen = kept if offsets is None else dict.fromkeys(offsets)
-        histories = [kept[offset] for offset in chosen if offset in kept and kept[offset].lease is not None]
+        histories = [kept[offset] for offset in chosen if offset in kept and _is_locked(kept[offset])]
         for history in histories:
             self._locks.drop(history.offset)
         self._counts.dropped += len(histories)
         if histories:
-            self._finish(histories)
+            self.finish(histories)
 
-    def _finish(self, histories: Sequence[DeliveryHistory]) -> None:
+    def finish(self, histories: Sequence[DeliveryHistory]) -> None:
+        """Finish tracked records that have no lock, with their leases if they have any."""
         for history in histories if self._attempts else ():
             self._forget(history)
         self._backlog.finish([history.offset for history in histories])
@@ -236,7 +269,7 @@ class Leases:
         history = self._kept.get(offset)
         if history is None:
             return self._untracked(offset)
-        if not _is_current(history, delivery_count):
+        if not (_is_current(history, delivery_count) and _is_locked(history)):
             return "expired"
         self._locks.drop(offset)
         history.delivery_count = delivery_count
@@ -250,10 +283,15 @@ class Leases:
         """End leases that no client has seen. They do not count as deliveries."""
         for offset, delivery_count, _ in leases:
             history = self._kept.get(offset)
-            if history is not None and _is_current(history, delivery_count):
+            if history is not None and _is_current(history, delivery_count) and _is_locked(history):
                 self._locks.drop(offset)
                 self.end(offset)
         self._backlog.resume_plain()
+
+    def abandon(self, attempt: int, call_id: bytes, leases: Iterable[Lease] | None = None) -> None:
+        """Give back these or all leases of a call, unless a client may have received them from another call."""
+        if self._calls.get(attempt) == call_id:
+            self.give_back(leases or _describe([self._kept[offset] for offset in self._attempts[attempt]]))
 
     def end(self, offset: int) -> None:
         """Remove the lease of a record that has lost its lock and stays unfinished."""
@@ -280,6 +318,15 @@ class Leases:
 
 def _is_current(history: DeliveryHistory, delivery_count: int) -> bool:
     return history.lease is not None and history.delivery_count + 1 == delivery_count
+
+
+def _is_locked(history: DeliveryHistory) -> bool:
+    return history.lease is not None and history.transaction is None
+
+
+def _remaining_ms(term: LeaseTerm, wall_ms: int) -> int:
+    """A former leader's clock may have been ahead, so a lease never gets more than its full duration."""
+    return min(term.until_ms - wall_ms, term.duration_ms)
 
 
 def _describe(histories: Iterable[DeliveryHistory]) -> list[Lease]:

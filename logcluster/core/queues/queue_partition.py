@@ -17,6 +17,7 @@ from typing import Final
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock, Session, offsets_within
 from logcluster.core.queues.archiving import Archiver
+from logcluster.core.queues.attempts import is_worker_attempt
 from logcluster.core.queues.backlog import WINDOW_LENGTH_MAX, Backlog
 from logcluster.core.queues.clock_jumps import ClockJumps
 from logcluster.core.queues.counts import QueueCounts
@@ -27,6 +28,7 @@ from logcluster.core.queues.description import describe_queue, describe_record
 from logcluster.core.queues.ended_records import Decision, EndedRecords
 from logcluster.core.queues.failures import Failures
 from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
+from logcluster.core.queues.lease_settlements import LeaseSettlements
 from logcluster.core.queues.leases import Lease, Leases
 from logcluster.core.queues.memory import Pressure, records_size_bytes, texts_size_bytes
 from logcluster.core.queues.parking import Parking
@@ -118,10 +120,10 @@ class QueuePartitionState:
         self._clocks = ClockJumps(self._backlog)
         self._read_ahead = ReadAhead(self._backlog, self._locks, policy.in_flight_count_max)
         self._archiver = Archiver(progress.rejected_offsets, progress.dead_letters)
-        self.transactions = TransactionalAccepts(self._backlog, self._locks)
         self.leases = Leases(
             self._backlog, self._locks, self._counts, key=progress.lease_key, now_ms=now_ms, wall_ms=wall_ms
         )
+        self.transactions = TransactionalAccepts(self._backlog, self._locks, self.leases)
         self.relayed = RelayedRecords(self._backlog, self._locks, progress, end_offset)
         self._expected_sessions = self._stored_session_count = progress.session_count
         self._return_until_ms = now_ms + RETURN_TIME_MS
@@ -150,6 +152,7 @@ class QueuePartitionState:
             policy=policy,
             random=random,
         )
+        self.lease_settlements = LeaseSettlements(*parts, leases=self.leases, failures=self._failures)
         self.parked = self._backlog.parked
         self.parking = Parking(self._backlog, self._locks, self._read_ahead, self.ended)
 
@@ -456,7 +459,9 @@ class QueuePartitionState:
         offsets = self._take(count, wall_ms)
         return self._hand_out(session, offsets, now_ms, wall_ms) if offsets else _NOTHING
 
-    def lease(self, count_max: int, duration_ms: int, attempt: int, now_ms: int, wall_ms: int) -> list[Lease]:
+    def lease(
+        self, count_max: int, duration_ms: int, attempt: int, now_ms: int, wall_ms: int, *, call_id: bytes = b""
+    ) -> list[Lease]:
         """Lease available records, in offset order. A repeated `attempt` other than 0 gets its leases again."""
         self._idleness.expect_worker(wall_ms + duration_ms)
         may_deliver = self._may_deliver(now_ms, wall_ms)
@@ -465,13 +470,16 @@ class QueuePartitionState:
             return repeated
         if not may_deliver or (count := min(count_max, self._free_count())) <= 0:
             return []
-        offsets = self._backlog.alone.take(1) or self.leases.take_in_order(
-            lambda wanted: self._take(wanted, wall_ms), count, wall_ms
+        offsets = self._backlog.alone.take(1) or (
+            self._take(count, wall_ms)
+            if is_worker_attempt(attempt)
+            else self.leases.take_in_order(lambda wanted: self._take(wanted, wall_ms), count, wall_ms)
         )
         if not offsets:
             return []
         self._read_ahead.active_ms = now_ms
-        return self.leases.start(offsets, LeaseTerm(wall_ms, wall_ms + duration_ms, duration_ms, attempt), now_ms)
+        term = LeaseTerm(wall_ms, wall_ms + duration_ms, duration_ms, attempt)
+        return self.leases.start(offsets, term, now_ms, call_id)
 
     @property
     def has_in_flight_room(self) -> bool:
@@ -619,7 +627,7 @@ class QueuePartitionState:
         self._clocks.follow(now_ms, wall_ms)
         self._is_changed = True  # to be written in any case: so no later leader has records of the transaction
         open_count = self.transactions.count
-        others = self.transactions.end(transaction, outcome)
+        others = self.transactions.end(transaction, outcome, now_ms, wall_ms)
         if outcome == "commit":
             self._counts.accepted += open_count - self.transactions.count
         for offset, settlement in others:
@@ -748,8 +756,7 @@ class QueuePartitionState:
         if locks.is_due(now_ms):
             for offset in locks.take_expired(now_ms):
                 if (lock := locks.drop(offset)).session is locks.leases:
-                    self.leases.end(offset)
-                    self._failures.fail(offset, lock, wall_ms, reason="the lease ended", delay_ms=0)
+                    self.lease_settlements.expire(offset, lock, wall_ms)
                 else:
                     self._failures.fail(offset, lock, wall_ms, reason="the lock ran out", is_lost=True)
             backlog.resume_plain()

@@ -6,12 +6,13 @@ result, the output of only one worker is committed for each record.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.deliveries import Refusal, Settlement
 from logcluster.core.queues.delivery_states import DeliveryHistory
+from logcluster.core.queues.leases import Leases
 from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
@@ -19,9 +20,10 @@ from logcluster.model.transactions import Outcome, TransactionIdentity
 class TransactionalAccepts:
     """The transactional accepts of one queue partition. Each record's history names its transaction."""
 
-    __slots__ = ("_accepted", "_backlog", "_locks")
+    __slots__ = ("_accepted", "_backlog", "_leases", "_locks")
 
-    def __init__(self, backlog: Backlog, locks: AcquisitionLocks) -> None:
+    def __init__(self, backlog: Backlog, locks: AcquisitionLocks, leases: Leases) -> None:
+        self._leases = leases
         self._backlog = backlog
         self._locks = locks
         self._accepted: dict[TransactionIdentity, dict[int, Settlement | None]] = {}
@@ -82,13 +84,36 @@ class TransactionalAccepts:
         self._add(offset, transaction)
         return ""
 
+    def holds_lease(
+        self, deliveries: Iterable[tuple[int, int]], *, other_than: TransactionIdentity | None = None
+    ) -> bool:
+        """Whether an open transaction has accepted one of these leases, given by offset and delivery count."""
+        kept = self._backlog.delivery_states.kept
+        return bool(self._accepted) and any(
+            self._leases.is_current(offset, count) and kept[offset].transaction not in (None, other_than)
+            for offset, count in deliveries
+        )
+
+    def accept_leases(self, deliveries: Sequence[tuple[int, int]], transaction: TransactionIdentity) -> bool:
+        """As `accept`, for leases that no other transaction holds. If one has ended, accept none and return False."""
+        if not all(self._leases.is_current(*delivery) for delivery in deliveries):
+            return False
+        states = self._backlog.delivery_states
+        for offset, _ in deliveries:
+            if (history := states.kept[offset]).transaction is None:
+                self._locks.drop(offset)
+                history.transaction = transaction
+                states.change(history)
+                self._add(offset, transaction)
+        return True
+
     def note(self, history: DeliveryHistory, settlement: Settlement) -> str:
         """Somebody settles a record that is accepted in a transaction; returns why that is refused, or nothing.
 
         The transaction decides. If it is aborted, the first release or rejection of the delivery counts.
         """
         assert history.transaction is not None
-        if settlement.kind == "renew" or settlement.delivery_count != history.delivery_count:
+        if settlement.kind == "renew" or history.lease or settlement.delivery_count != history.delivery_count:
             return "the record was accepted in an open transaction"
         if settlement.kind == "accept":
             return ""
@@ -96,12 +121,18 @@ class TransactionalAccepts:
         first = accepted_records[history.offset] = accepted_records[history.offset] or settlement
         return "" if first.kind == settlement.kind else ENDED_OTHERWISE
 
-    def end(self, transaction: TransactionIdentity, outcome: Outcome) -> Iterable[tuple[int, Settlement | None]]:
-        """A transaction has ended; returns the deliveries that end by that without being accepted, and how."""
-        ended = self._accepted.pop(transaction, {})
+    def end(
+        self, transaction: TransactionIdentity, outcome: Outcome, now_ms: int, wall_ms: int
+    ) -> Iterable[tuple[int, Settlement | None]]:
+        """End a transaction. Return the deliveries that its abort ends, and how. Leases continue instead."""
+        ended, kept = self._accepted.pop(transaction, {}), self._backlog.delivery_states.kept
+        histories = [kept[offset] for offset in ended]
         if outcome == "commit":
-            self._backlog.finish(list(ended))
+            self._leases.finish(histories)
             return ()
-        for offset in ended:
-            self._backlog.delivery_states.kept[offset].transaction = None
+        for history in histories:
+            history.transaction = None
+            if history.lease is not None:
+                self._leases.resume(history, now_ms, wall_ms)
+                del ended[history.offset]
         return ended.items()

@@ -18,6 +18,6 @@ ABLATIONS: Final = (
         source="KIP-890: a transaction that is unknown to the coordinator never completes",
         expected=frozenset({"job-without-result"}),
         profile="transactions",
-        patch=Patch(Edit(QueueTransactions._accept, "if transaction not in core.transactions:", "if core is None:")),
+        patch=Patch(Edit(QueueTransactions.join, "if transaction not in core.transactions:", "if core is None:")),
     ),
 )

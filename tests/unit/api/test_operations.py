@@ -154,7 +154,8 @@ def servicers(access: Access) -> dict[str, Any]:
             turns=LoopBudget(),
         ),
         "LeaseService": LeaseServicer(
-            LeaseRequests(beyond, image=beyond, access=access, quotas=beyond, storage=beyond), turns=LoopBudget()
+            LeaseRequests(beyond, beyond, image=beyond, access=access, quotas=beyond, storage=beyond),
+            turns=LoopBudget(),
         ),
         "BackupStateService": BackupStateServicer(BackupStateRequests(beyond, beyond, beyond, beyond, access=access)),
         "MqttService": MqttServicer(MqttAdminRequests(beyond, beyond, access=access)),
