@@ -8,6 +8,7 @@ from logcluster.api.deadlines import remaining_ms
 from logcluster.api.leases.service import RECEIPT_OUTCOMES, add_leases
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2_grpc
@@ -16,10 +17,11 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2
 class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
     """Passes each call, with its caller and its deadline, to `logcluster.messaging`."""
 
-    def __init__(self, backend: Backend, *, sending: Sending, working: Working) -> None:
+    def __init__(self, backend: Backend, *, sending: Sending, working: Working, transacting: Transacting) -> None:
         self._backend = backend
         self._sending = sending
         self._working = working
+        self._transacting = transacting
 
     async def OpenProducer(self, request: pb.OpenProducerRequest, context: Any) -> pb.OpenProducerResponse:  # noqa: N802
         return await self._sending.open(caller_of(context), request)
@@ -36,3 +38,6 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
     async def Settle(self, request: pb.SettleRequest, context: Any) -> pb.SettleResponse:  # noqa: N802
         outcomes = await self._working.settle(caller_of(context), request)
         return pb.SettleResponse(outcomes=[RECEIPT_OUTCOMES[outcome] for outcome in outcomes])
+
+    async def Transact(self, request: pb.TransactRequest, context: Any) -> pb.TransactResponse:  # noqa: N802
+        return await self._transacting.transact(caller_of(context), request, timeout_ms=remaining_ms(context))

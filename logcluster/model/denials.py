@@ -81,6 +81,12 @@ def grant_hint(
     )
 
 
+def prefix_hint(principal: str, operation: AclOperation, kind: ResourceType, prefix: str) -> str:
+    """Return the hint of a denial for a generated name, which only an ACL for its prefix can match."""
+    options = _options(principal, operation, kind, prefix)
+    return f"an administrator can grant it with `logcluster acl add {options} --prefix`"
+
+
 def restated(error: LogClusterError, operation: AclOperation, kind: ResourceType, name: str = "") -> LogClusterError:
     """Restate the denial of a preliminary lookup as a denial of the operation that the lookup was for.
 

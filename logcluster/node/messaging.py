@@ -5,11 +5,13 @@ from __future__ import annotations
 from logcluster.api.messaging_service import MessagingServicer
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.leases import LeasesComponent
 from logcluster.node.schedules import Schedules
+from logcluster.node.transactions import Transactions
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.runtime.scope import TaskScope
@@ -42,10 +44,19 @@ class Messaging(Component):
         )
         schedules = context.components.require(Schedules).host
         self._sending = Sending(self.backend, ids=context.producer_ids, quotas=context.quotas, schedules=schedules)
-        self._working = Working(self.backend, context.components.require(LeasesComponent).requests)
+        leases = context.components.require(LeasesComponent).requests
+        self._working = Working(self.backend, leases)
+        self._transacting = Transacting(
+            self.backend,
+            topic=context.components.require(Transactions).topic,
+            leases=leases,
+            timeout_ms_max=lambda: context.settings.current.transactions.timeout_max_ms,
+        )
 
     def add_services(self, server: RpcServer) -> None:
-        servicer = MessagingServicer(self.backend, sending=self._sending, working=self._working)  # type: ignore[abstract]
+        servicer = MessagingServicer(  # type: ignore[abstract]
+            self.backend, sending=self._sending, working=self._working, transacting=self._transacting
+        )
         server.add_public(add_MessagingServiceServicer_to_server, servicer)
 
     async def start(self) -> None:
