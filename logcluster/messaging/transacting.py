@@ -43,7 +43,6 @@ _OF_THIS_EPOCH: Final = (
     errors.InvalidTransactionState,
     errors.TransactionalIdNotFound,
     errors.OutOfOrderSequenceNumber,
-    errors.DuplicateSequenceNumber,
     errors.UnknownProducerId,
 )
 
