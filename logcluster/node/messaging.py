@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from logcluster.api.messaging_service import MessagingServicer
+from logcluster.api.subscribe_stream import SERVICE, subscribe_handler
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
 from logcluster.messaging.transacting import Transacting
@@ -13,6 +14,7 @@ from logcluster.node.leases import LeasesComponent
 from logcluster.node.schedules import Schedules
 from logcluster.node.transactions import Transactions
 from logcluster.rpc.channels import ChannelPool
+from logcluster.rpc.grpc_streams import replacing_handlers
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1.messaging_pb2_grpc import add_MessagingServiceServicer_to_server
@@ -57,7 +59,9 @@ class Messaging(Component):
         servicer = MessagingServicer(  # type: ignore[abstract]
             self.backend, sending=self._sending, working=self._working, transacting=self._transacting
         )
-        server.add_public(add_MessagingServiceServicer_to_server, servicer)
+        subscribe = subscribe_handler(self.backend, None if server.grpc is None else server.grpc.streams)
+        with replacing_handlers(server.transport, SERVICE, {"Subscribe": subscribe}):
+            server.add_public(add_MessagingServiceServicer_to_server, servicer)
 
     async def start(self) -> None:
         self.backend.loader.subscribe(self.backend)

@@ -7,7 +7,8 @@ The credentials of a stream are verified again while it is in use, because they 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final, NoReturn
 
 import grpc
@@ -31,6 +32,15 @@ SHUTTING_DOWN: Final = "the broker is shutting down"
 
 Outcome = bytes | Status
 """The encoded response of a carried call, or the status that ends its stream."""
+
+
+@contextmanager
+def replacing_handlers(server: Any, service: str, handlers: dict[str, Any]) -> Iterator[None]:
+    """Serve some methods with these handlers, instead of the generated ones that the block registers."""
+    # Older versions of grpc.aio use the first generic handler of a method, and newer ones the last registered handler.
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
+    yield
+    server.add_registered_method_handlers(service, handlers)
 
 
 class _Aborted(Exception):
@@ -70,7 +80,7 @@ class CallStream:
         """Run one call with a handler from `GrpcStreams.bind`."""
         call = call or CarriedCall(self._context)
         try:
-            await self._verify()
+            await self.verify()
             response: bytes = handler.response_serializer(await handler.unary_unary(request, call))
             call.start_next()
             return response
@@ -88,7 +98,8 @@ class CallStream:
         else:
             await self._context.abort(*outcome)
 
-    async def _verify(self) -> None:
+    async def verify(self) -> None:
+        """Raise if the server is shutting down, or the credentials are no longer valid."""
         streams = self._streams
         if streams.is_draining:
             raise BrokerNotAvailable(SHUTTING_DOWN)

@@ -737,10 +737,12 @@ type FetchRequest struct {
 	Isolation Isolation   `protobuf:"varint,4,opt,name=isolation,proto3,enum=logcluster.v1.Isolation" json:"isolation,omitempty"`
 	Format    FetchFormat `protobuf:"varint,5,opt,name=format,proto3,enum=logcluster.v1.FetchFormat" json:"format,omitempty"`
 	// The rack of the client. It applies to the partitions that set `accepts_follower`.
-	RackId        string            `protobuf:"bytes,6,opt,name=rack_id,json=rackId,proto3" json:"rack_id,omitempty"`
-	Partitions    []*FetchPartition `protobuf:"bytes,7,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RackId     string            `protobuf:"bytes,6,opt,name=rack_id,json=rackId,proto3" json:"rack_id,omitempty"`
+	Partitions []*FetchPartition `protobuf:"bytes,7,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// If set, even the first batch or Record must fit into `max_bytes`. Ignored before version 0.14.
+	StrictMaxBytes bool `protobuf:"varint,8,opt,name=strict_max_bytes,json=strictMaxBytes,proto3" json:"strict_max_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FetchRequest) Reset() {
@@ -820,6 +822,13 @@ func (x *FetchRequest) GetPartitions() []*FetchPartition {
 		return x.Partitions
 	}
 	return nil
+}
+
+func (x *FetchRequest) GetStrictMaxBytes() bool {
+	if x != nil {
+		return x.StrictMaxBytes
+	}
+	return false
 }
 
 type FetchPartition struct {
@@ -2014,7 +2023,7 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\n" +
 	"LeaderHint\x12\x1b\n" +
 	"\tleader_id\x18\x01 \x01(\x05R\bleaderId\x12!\n" +
-	"\fleader_epoch\x18\x02 \x01(\x05R\vleaderEpoch\"\xac\x02\n" +
+	"\fleader_epoch\x18\x02 \x01(\x05R\vleaderEpoch\"\xd6\x02\n" +
 	"\fFetchRequest\x12\x1e\n" +
 	"\vmax_wait_ms\x18\x01 \x01(\x05R\tmaxWaitMs\x12\x1b\n" +
 	"\tmin_bytes\x18\x02 \x01(\x05R\bminBytes\x12\x1b\n" +
@@ -2024,7 +2033,8 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\arack_id\x18\x06 \x01(\tR\x06rackId\x12=\n" +
 	"\n" +
 	"partitions\x18\a \x03(\v2\x1d.logcluster.v1.FetchPartitionR\n" +
-	"partitions\"\xdf\x02\n" +
+	"partitions\x12(\n" +
+	"\x10strict_max_bytes\x18\b \x01(\bR\x0estrictMaxBytes\"\xdf\x02\n" +
 	"\x0eFetchPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +

@@ -179,6 +179,8 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         if items is None:
             items = await self.fetch_items(request, context)
         size_bytes_default = getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT)
+        if request.strict_max_bytes:
+            size_bytes_default = min(request.max_bytes or size_bytes_default, size_bytes_default)
         fetch = partial(
             self._fetch.fetch,
             caller_of(context),

@@ -14,7 +14,7 @@ from logcluster.broker.requests.fetch import FetchedPartition
 from logcluster.broker.requests.fetch_cursor import FetchCursor
 from logcluster.model.errors import InvalidRequest
 from logcluster.rpc.grpc_carrier import GrpcServer
-from logcluster.rpc.grpc_streams import CarriedCall, GrpcStreams
+from logcluster.rpc.grpc_streams import CarriedCall, GrpcStreams, replacing_handlers
 from logcluster.wire.fetch_answers import join_stream_answer
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 
@@ -85,7 +85,5 @@ def add_data_service(data: DataServicer, server: GrpcServer) -> None:
         "ProduceStream": grpc.stream_stream_rpc_method_handler(streams.produce),
         "FetchStream": grpc.unary_stream_rpc_method_handler(streams.fetch, pb.FetchStreamRequest.FromString),
     }
-    # Older versions of grpc.aio use the first generic handler of a method, and newer ones the last registered handler.
-    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
-    data_pb2_grpc.add_DataServiceServicer_to_server(data, cast(grpc.aio.Server, server))
-    server.add_registered_method_handlers(SERVICE, handlers)
+    with replacing_handlers(server, SERVICE, handlers):
+        data_pb2_grpc.add_DataServiceServicer_to_server(data, cast(grpc.aio.Server, server))

@@ -349,7 +349,9 @@ class FetchHandler:
             except NoRoomLeft:
                 budget.room = 0
             except LogClusterError as error:
-                fetched, size_bytes = self._refusal(item, error), 0
+                # A reader with a small, strict limit is only asking for the record's size.
+                is_asking = isinstance(error, MessageTooLarge) and budget.first_size_bytes_max <= MIB
+                fetched, size_bytes = self._refusal(item, error, is_counted=not is_asking), 0
                 is_complete = True
             if budget.room <= 0:
                 is_complete = True
@@ -492,8 +494,9 @@ class FetchHandler:
         fetched.next_offset = read.next_offset
         return size_bytes
 
-    def _refusal(self, item: FetchPartition, error: LogClusterError) -> FetchedPartition:
-        self.errors[type(error).__name__] += 1
+    def _refusal(self, item: FetchPartition, error: LogClusterError, *, is_counted: bool = True) -> FetchedPartition:
+        if is_counted:
+            self.errors[type(error).__name__] += 1
         refused = FetchedPartition(item.topic, item.partition, item.fetch_offset, error=error)
         if isinstance(error, OffsetOutOfRange):
             refused.log_start_offset = self._partitions.partition(item.topic, item.partition).replica.start_offset

@@ -398,9 +398,11 @@ class Fetcher:
             probe("client.fetch.moved_back_by_diverging_epoch")
             # Only after an unclean election: what was read from here on is not in the log any more. What was fetched
             # and not delivered is fetched again, as far as it is.
+            is_truncated = answer.diverging_epoch.end_offset < state.fetch_offset  # an epoch may just have no records
             self._discard(state)
             offset = min(state.fetch_offset, answer.diverging_epoch.end_offset)
-            logger.warning("%s was truncated to offset %d; continuing from there", state.name, offset)
+            if is_truncated:
+                logger.warning("%s was truncated to offset %d; continuing from there", state.name, offset)
             state.move(offset)
             return True
         if self._replicas.on_response(state, answer):

@@ -353,6 +353,7 @@ class FetchRequest(_message.Message):
     FORMAT_FIELD_NUMBER: _builtins.int
     RACK_ID_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    STRICT_MAX_BYTES_FIELD_NUMBER: _builtins.int
     max_wait_ms: _builtins.int
     min_bytes: _builtins.int
     max_bytes: _builtins.int
@@ -365,6 +366,8 @@ class FetchRequest(_message.Message):
     format: Global___FetchFormat.ValueType
     rack_id: _builtins.str
     """The rack of the client. It applies to the partitions that set `accepts_follower`."""
+    strict_max_bytes: _builtins.bool
+    """If set, even the first batch or Record must fit into `max_bytes`. Ignored before version 0.14."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]: ...
     def __init__(
@@ -377,10 +380,11 @@ class FetchRequest(_message.Message):
         format: Global___FetchFormat.ValueType = ...,
         rack_id: _builtins.str = ...,
         partitions: _abc.Iterable[Global___FetchPartition] | None = ...,
+        strict_max_bytes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "isolation", b"isolation", "max_bytes", b"max_bytes", "max_wait_ms", b"max_wait_ms", "min_bytes", b"min_bytes", "partitions", b"partitions", "rack_id", b"rack_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "isolation", b"isolation", "max_bytes", b"max_bytes", "max_wait_ms", b"max_wait_ms", "min_bytes", b"min_bytes", "partitions", b"partitions", "rack_id", b"rack_id", "strict_max_bytes", b"strict_max_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

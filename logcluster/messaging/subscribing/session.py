@@ -1,0 +1,132 @@
+"""The state that the tasks of one subscription share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from logcluster.client.group.membership import MemberOptions, Membership
+from logcluster.core.messaging.window import Track, Window
+from logcluster.core.metadata.image import TopicImage
+from logcluster.messaging.backend import Backend
+from logcluster.messaging.cursors import Cursor
+from logcluster.messaging.subscribing.options import UNACKNOWLEDGED_DEFAULT
+from logcluster.model.caller import Caller
+from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
+from logcluster.runtime.wakeups import Signal
+from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+
+ID_PREFIX: Final = "subscribe-"
+"""Of member IDs and pass IDs."""
+
+
+class Session:
+    """One stream's options, window, memory and unsent responses.
+
+    Attributes:
+        topic_ids, partition_counts: by topic name, as they were when the stream was opened.
+        writable: notified when the window or the connection may have room.
+        progressed: set when there may be something to commit, start or release.
+        rerouted: set when the fetches may have to change.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        caller: Caller,
+        options: pb.SubscribeOptions,
+        topics: dict[str, TopicImage],
+        log_limit: KeyedLogRateLimit,
+    ) -> None:
+        self.backend = backend
+        self.caller = caller
+        self.log_limit = log_limit
+        self.group = options.group
+        options.DiscardUnknownFields()
+        self.options = pb.SubscribeOptions.FromString(options.SerializeToString())  # a part keeps its request in memory
+        self.topic_ids = {name: topic.topic_id for name, topic in topics.items()}
+        self.partition_counts = {name: len(topic.partitions) for name, topic in topics.items()}
+        self.window = Window(options.max_unacknowledged or UNACKNOWLEDGED_DEFAULT)
+        self.membership = Membership(
+            MemberOptions(
+                group=self.group,
+                topics=tuple(topics),
+                instance_id=options.subscriber_id or None,
+                client_id=caller.client_id,
+            ),
+            self.new_id,
+        )
+        self.account = backend.pool.account()
+        self.writable = Signal()
+        self.progressed, self.rerouted = asyncio.Event(), asyncio.Event()
+        self.is_accepted = False
+        self.unsent: deque[bytes] = deque()
+        """Includes the response that is being written."""
+        self._queued = Signal()
+        self._is_finished = False
+
+    def new_id(self) -> str:
+        """Return a unique ID that sorts after earlier ones."""
+        return f"{ID_PREFIX}{self.backend.clock.now_ms():012x}-{self.backend.entropy.random_id()[-6:].hex()}"
+
+    def cursor(self, track: Track) -> Cursor:
+        member_id = self.membership.member_id if self.group else ""
+        return Cursor(
+            self.group,
+            member_id,
+            self.membership.member_epoch,
+            track.topic_id,
+            track.partition,
+            track.leader_epoch,
+            track.position,
+            track.pass_id,
+        )
+
+    def charge(self, size_bytes: int) -> None:
+        """Count memory whether or not it fits. A negative size releases."""
+        self.account.add(self.caller.principal, size_bytes)
+
+    def fits(self, size_bytes: int) -> bool:
+        """Return whether the size fits, and leaves a quarter of the user's share for large records."""
+        pool = self.backend.pool
+        return pool.fits(self.caller.principal, size_bytes + pool.share_bytes // 4)
+
+    def admit(self, size_bytes: int) -> None:
+        """Count lasting memory, or raise `LimitExceeded`. A user who holds little may use the pool's reserve."""
+        pool, user = self.backend.pool, self.caller.principal
+        pool.check(user, size_bytes + min(pool.held_by(user), pool.share_bytes // 4))
+        self.charge(size_bytes)
+
+    def send(self, response: pb.SubscribeResponse) -> None:
+        data = response.SerializeToString()
+        self.charge(len(data))
+        self.unsent.append(data)
+        self.is_accepted = True
+        self._queued.notify()
+
+    def finish(self) -> None:
+        """Let `write_all` return after the current response."""
+        self._is_finished = True
+        self._queued.notify()
+
+    async def write_all(self, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Write the responses. One that the client does not read stays charged, because the transport holds it."""
+        while not self._is_finished:
+            if self.unsent:
+                await write(self.unsent[0])
+                self.charge(-len(self.unsent.popleft()))
+                self.writable.notify()
+            else:
+                await self._queued.wait()
+
+
+async def pause(event: asyncio.Event, timeout_ms: int) -> None:
+    """Wait until the event is set or the time has passed, and clear the event."""
+    timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, event.set)
+    try:
+        await event.wait()
+    finally:
+        timer.cancel()
+    event.clear()
