@@ -132,6 +132,7 @@ nav:
           - reference/python/testing.md
           - reference/python/tracing.md
           - reference/python/worker.md
+      - reference/java.md
       - reference/grpc.md
       - reference/kafka-compatibility.md
       - reference/amqp-compatibility.md

@@ -1,4 +1,4 @@
-<!-- Generates and compiles the stubs of proto/logcluster/v1. `mvn install` makes them available to other projects. -->
+<!-- The client library and the stubs of proto/logcluster/v1. `./package` builds a release, `mvn install` a snapshot. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>logcluster</groupId>
@@ -6,11 +6,14 @@
   <version>1-SNAPSHOT</version>
   <properties>
     <grpc.version>1.85.1</grpc.version>
+    <jackson.version>2.21.7</jackson.version>
     <protobuf.version>4.36.2</protobuf.version>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
   <dependencies>
+    <dependency><groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>${jackson.version}</version></dependency>
+    <dependency><groupId>com.fasterxml.jackson.datatype</groupId><artifactId>jackson-datatype-jsr310</artifactId><version>${jackson.version}</version></dependency>
     <dependency><groupId>com.google.protobuf</groupId><artifactId>protobuf-java</artifactId><version>${protobuf.version}</version></dependency>
     <dependency><groupId>io.grpc</groupId><artifactId>grpc-protobuf</artifactId><version>${grpc.version}</version></dependency>
     <dependency><groupId>io.grpc</groupId><artifactId>grpc-stub</artifactId><version>${grpc.version}</version></dependency>
