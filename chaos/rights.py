@@ -66,6 +66,13 @@ def _queue(options: Any) -> Iterable[Right]:
     yield Right(AclOperation.ALTER_CONFIGS, _GROUP, options.group)
 
 
+def _library_process(options: Any) -> Iterable[Right]:
+    yield from (Right(_READ, _TOPIC, topic) for topic in (options.topic, options.jobs))
+    yield from (Right(_READ, _GROUP, group) for group in (options.group, options.chain, options.queue))
+    yield Right(_WRITE, _TOPIC, options.target)
+    yield Right(_WRITE, _TRANSACTIONAL_ID, "library-process.", is_prefix=True)
+
+
 def _queue_check(options: Any) -> Iterable[Right]:
     yield Right(_READ, _TOPIC, options.topic)
     yield Right(_READ, _TOPIC, f"{DEAD_LETTER_TOPICS}{options.group}")
@@ -117,6 +124,8 @@ NEEDED: Final[Mapping[str, Callable[[Any], Iterable[Right]]]] = MappingProxyType
         "foreign-group": _member,
         "group": _member,
         "group-check": _group_check,
+        "library-process": _library_process,
+        "library-send": lambda options: [Right(_WRITE, _TOPIC, options.topic)],
         "mqtt-check": lambda _options: [Right(_READ, _TOPIC, MQTT_LOG_TOPIC)],
         "mqtt-publish": lambda _options: [Right(_WRITE, ResourceType.MQTT_TOPIC, FILTER)],
         "mqtt-subscribe": lambda _options: [Right(_READ, ResourceType.MQTT_TOPIC, FILTER), Right(_READ, _GROUP, SHARE)],

@@ -29,6 +29,7 @@ from typing import Any, Final
 
 import msgspec
 
+from chaos.foreign.clients import ForeignKind, Unavailable
 from chaos.full_disks import TOPIC_PREFIX
 from chaos.histories import check_history, events_of, incidents, merge, missing_rights, promised_ends
 from chaos.identity import NOBODY, Identity
@@ -48,6 +49,7 @@ from chaos.security import ROOT, STRANGER, TARGETS as SECURE_TARGETS, Security
 from chaos.watching import ClusterWatch, record_memory
 from chaos.workloads import WORKLOADS
 from chaos.workloads.recording import HistoryWriter
+from chaos.workloads.worker import Options
 from logcluster import __version__
 from logcluster.check.history import write_history
 from logcluster.client.client import Client, connect
@@ -79,6 +81,15 @@ class Outcome:
     anomalies: dict[str, int] = field(default_factory=dict)
     figures: dict[str, Any] = field(default_factory=dict)
     files: RunFiles | None = None
+
+
+def _client_options(scenario: Scenario) -> list[Options]:
+    return [msgspec.convert(each.options, WORKLOADS[each.workload].options_type) for each in scenario.clients]
+
+
+def programs_of(scenario: Scenario) -> list[ForeignKind]:
+    """Return the programs that a scenario's clients start."""
+    return list(dict.fromkeys(program for options in _client_options(scenario) for program in options.programs()))
 
 
 class Run:
@@ -248,6 +259,12 @@ class Run:
             raise FaultFailed(
                 f"--secure requires --target {' or '.join(sorted(SECURE_TARGETS))}, and a scenario without a `release`"
             )
+        # A client would miss the faults while it builds, and cannot download from inside a network namespace.
+        for program in programs_of(self.scenario):
+            try:
+                program.build()
+            except Unavailable as error:
+                raise FaultFailed(f"{program.name} cannot be built: {error}") from error
 
     def _cluster_options(self) -> ClusterOptions:
         scenario = self.scenario
@@ -293,11 +310,7 @@ class Run:
         self.files.run.write_text(json.dumps(facts, indent=2) + "\n", encoding="utf-8")
 
     def _groups(self) -> Sequence[str]:
-        found: set[str] = set()
-        for clients in self.scenario.clients:
-            options = msgspec.convert(clients.options, WORKLOADS[clients.workload].options_type)
-            found.update(options.coordinated_groups())
-        return sorted(found)
+        return sorted({group for options in _client_options(self.scenario) for group in options.coordinated_groups()})
 
     async def _create_topics(self, client: Client) -> None:
         for name, topic in self.scenario.topics.items():
@@ -312,7 +325,8 @@ class Run:
 
     async def _load(self, watch: ClusterWatch, clients: ClientProcesses) -> None:
         scenario = self.scenario
-        await clients.add("probe", "probe", {"topics": self._topics}, self.seed)
+        if self.scenario.has_probe:
+            await clients.add("probe", "probe", {"topics": self._topics}, self.seed)
         if self._security is not None:
             await clients.add(STRANGER, STRANGER, {"topics": self._topics, **scenario.stranger_options}, self.seed)
         names: Counter[str] = Counter()

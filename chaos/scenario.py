@@ -173,6 +173,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             faults move all brokers to the current code and the feature level rises.
         in_turn: whether each fault waits until the previous one has been undone, even on a slow machine.
         awaits_ready: whether a fault counts as undone only when its brokers are ready again.
+        has_probe: whether a Python client measures availability. Its writes also end the gaps of other clients.
         ablations: safeguards that are disabled in every broker that runs the current code.
         expected_anomalies: with ablations, the run passes if at least one of these is found.
         preparations: clients that run to completion before the other clients start. Each must succeed.
@@ -197,6 +198,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     release: str = ""
     in_turn: bool = False
     awaits_ready: bool = False
+    has_probe: bool = True
     topics: dict[str, Topic] = {}
     preparations: list[Clients] = []
     clients: list[Clients] = []

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from chaos.foreign.clients import KINDS as FOREIGN_CLIENTS
 from chaos.matrix import generated
 from chaos.network import why_no_namespaces
+from chaos.runner import programs_of
 from chaos.scenario import Scenario, written
 from chaos.security import supports_security
 from chaos.targets import make_target
@@ -240,20 +240,13 @@ def _chaos() -> Iterator[Part]:
 
 
 def _scenario(name: str, scenario: Scenario, target: str, *options: str) -> Part:
-    used = {clients.options.get("client") for clients in scenario.clients}
-    built = [kind for kind in FOREIGN_CLIENTS.values() if kind.name in used and kind.steps]
-
     def missing() -> list[str]:
         # The suite would leave out an unsupported fault, and pass.
         supported = {item.name for item in make_target(target).preflight() if item.is_supported}
         needed = set(scenario.capabilities())
-        tools = _absent([tool for kind in built for tool in kind.tools])
+        tools = _absent([tool for kind in programs_of(scenario) for tool in kind.tools])
         return [*tools, *(f"the chaos capability {capability}" for capability in sorted(needed - supported))]
 
-    # A client cannot download its libraries from inside a network namespace.
-    steps = [
-        _step("python -c", f"from chaos.foreign.clients import KINDS; KINDS[{kind.name!r}].make()") for kind in built
-    ]
-    steps.append(_step(f"python -m chaos run --json --target {target}", *options, scenario.name))
+    steps = [_step(f"python -m chaos run --json --target {target}", *options, scenario.name)]
     minutes = (scenario.duration_s + 20) / 60
     return Part(name, steps, minutes, read=readers.chaos_results, missing=missing)

@@ -24,6 +24,8 @@ from chaos.workloads.foreign_group import ForeignGroupWorker
 from chaos.workloads.group import GroupWorker
 from chaos.workloads.group_check import GroupCheckWorker
 from chaos.workloads.idle import IdleWorker
+from chaos.workloads.library.process import LibraryProcessWorker
+from chaos.workloads.library.send import LibrarySendWorker
 from chaos.workloads.mqtt.check import MqttCheckWorker
 from chaos.workloads.mqtt.publish import MqttPublishWorker
 from chaos.workloads.mqtt.subscribe import MqttSubscribeWorker
@@ -66,6 +68,8 @@ WORKLOADS: Final[Mapping[str, type[Worker]]] = MappingProxyType(
         "group": GroupWorker,
         "group-check": GroupCheckWorker,
         "idle": IdleWorker,
+        "library-process": LibraryProcessWorker,
+        "library-send": LibrarySendWorker,
         "mqtt-check": MqttCheckWorker,
         "mqtt-publish": MqttPublishWorker,
         "mqtt-subscribe": MqttSubscribeWorker,

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Final, Literal
 
-from chaos.foreign.clients import Unavailable
+from chaos.foreign.clients import KINDS, ForeignKind, Unavailable
 from chaos.foreign.conversation import ForeignClient
 from chaos.workloads.worker import Options, Worker
 from logcluster.client.client import Client
@@ -23,6 +23,9 @@ class ForeignOptions(Options, frozen=True, kw_only=True):
     """Options of workloads with clients of Apache Kafka: which one; see `chaos.foreign.clients`."""
 
     client: Literal["confluent", "aiokafka", "kafka-python", "java", "go", "node"] = "confluent"
+
+    def programs(self) -> tuple[ForeignKind, ...]:
+        return (KINDS[self.client],)
 
 
 class ForeignWorker(Worker):

@@ -16,6 +16,7 @@ from typing import Annotated, ClassVar, Final, Literal
 import msgspec
 
 import logcluster
+from chaos.foreign.clients import ForeignKind
 from chaos.identity import NOBODY, Identity
 from chaos.workloads.recording import HistoryWriter, monotonic_ns
 from chaos.workloads.records import RecordMaker
@@ -60,6 +61,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     def coordinated_groups(self) -> tuple[str, ...]:
         """Groups whose coordinators the worker talks to, so that faults can be aimed at these."""
+        return ()
+
+    def programs(self) -> tuple[ForeignKind, ...]:
+        """The programs that must be built before the run."""
         return ()
 
 

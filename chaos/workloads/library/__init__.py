@@ -1,0 +1,1 @@
+"""Workloads of the Go, TypeScript and Java libraries, behind a load balancer."""

@@ -1,0 +1,51 @@
+"""Connects a library to the cluster through a load balancer that keeps listing dead brokers.
+
+The libraries retry for longer than any fault lasts. An error that a workload does not expect therefore fails the run.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from chaos.foreign.clients import ForeignKind
+from chaos.foreign.driver import Call, run_driver
+from chaos.foreign.libraries import LIBRARIES
+from chaos.workloads.balancer import LoadBalancer
+from chaos.workloads.worker import Options, Worker
+from logcluster.model.ids import Endpoint
+from logcluster.workloads.records import OutgoingRecord
+
+
+class LibraryOptions(Options, frozen=True, kw_only=True):
+    """`partitions`: those that this client writes to. If it shares none, other clients cannot hide its gaps."""
+
+    language: Literal["go", "typescript", "java"] = "go"
+    topic: str = "orders"
+    partitions: tuple[int, ...] = (0,)
+
+    def programs(self) -> tuple[ForeignKind, ...]:
+        return (LIBRARIES[self.language],)
+
+
+class LibraryWorker(Worker):
+    """Uses one client of a library for the whole run."""
+
+    async def run(self) -> None:
+        (program,), who = self._common.programs(), self.identity
+        addresses = [(each.host, each.port) for each in map(Endpoint.parse, self._bootstrap.split(","))]
+        self.rng.shuffle(addresses)
+        security = {"ca_file": who.ca_file, "user": who.user, "password": who.password()} if who.user else {}
+        async with LoadBalancer(addresses) as balancer, run_driver(program.make()) as driver:
+            client = driver.start("connect", address=balancer.endpoint, **security)
+            await client.result()
+            await self.use(client)
+
+    async def use(self, client: Call) -> None:
+        """Work until told to stop."""
+        raise NotImplementedError
+
+
+def outgoing(record: OutgoingRecord, **more: Any) -> dict[str, Any]:
+    """Return a record in the drivers' format."""
+    headers = [{"name": name, "value": value} for name, value in record.headers]
+    return {"key": record.key, "value": record.payload, "headers": headers, "timestamp_ms": record.timestamp_ms, **more}
