@@ -81,6 +81,7 @@ properties:
   external:
     properties:
       type: {enum: [none, LoadBalancer, NodePort]}
+      singleService: {type: boolean}
       domain: *domain
       host: {type: string, pattern: "^([A-Za-z0-9.-]*|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:]*)$"}
       nodePort: {type: integer, minimum: 1, maximum: 65000}

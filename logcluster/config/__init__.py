@@ -142,7 +142,7 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     @property
     def external_ports(self) -> dict[str, int]:
         """The external ports that this node opens, by their key in `[external]`. Empty if it opens none."""
-        if not (self.external.host and self.is_broker):
+        if not ((self.external.host or self.external.open_without_host) and self.is_broker):
             return {}
         keys = [key for key in EXTERNAL_BOUND_PORT_KEYS if getattr(self.listeners, key)]
         return {key: getattr(self.external, key) for key in keys}
@@ -150,7 +150,8 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     @property
     def advertised_ports(self) -> dict[str, int]:
         """The ports that clients on the external ports are given, by the key of the bound port."""
-        return {key: self.external.advertised(key) for key in self.external_ports if key in EXTERNAL_PORT_KEYS}
+        ports = self.external_ports if self.external.host else {}
+        return {key: self.external.advertised(key) for key in ports if key in EXTERNAL_PORT_KEYS}
 
     @property
     def external_address(self) -> ExternalAddress:

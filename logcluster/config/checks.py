@@ -111,7 +111,7 @@ def _tiering_conflicts(tiering: TieringSection) -> Iterator[Conflict]:
 
 def _external_host_conflicts(config: NodeConfig) -> Iterator[Conflict]:
     host = config.external.host
-    if not config.external_ports:
+    if not config.advertised_ports:
         return
     try:
         is_wildcard = ip_address(host).is_unspecified

@@ -151,6 +151,9 @@ class ExternalSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     host: str = ""
     """Host name or address at which outside clients reach this broker. Setting it opens the external ports on
     `listeners.host`."""
+    open_without_host: bool = False
+    """Whether the external ports are also opened without `external.host`. They then serve only clients that can use
+    any broker, such as those of `MessagingService` behind one load balancer."""
     grpc_port: Port = 7170
     """External port for gRPC clients."""
     lane_port: Port = 7171

@@ -127,10 +127,14 @@ tls:
 external:
   # "LoadBalancer", "NodePort" or "none". There is one Service per pod, and the bootstrap Service NAME-external.
   type: none
+  # Creates only NAME-external. That is enough for the Go, TypeScript and Java libraries, AMQP, MQTT and SQS, but not
+  # for Python and Kafka clients. Brokers then advertise nothing, and domain or host names only that Service. It needs
+  # an image of 0.14.0 or newer.
+  singleService: false
   # If set, brokers advertise POD.DOMAIN, and the Services are annotated for external-dns. Otherwise, they advertise
   # the address of their load balancer or machine.
   domain: ""
-  # NodePort only: one name or address that all brokers advertise.
+  # NodePort or singleService only: one name or address for all brokers.
   host: ""
   # NodePort only: the bootstrap port. The range above it has ten ports for the bootstrap Service and ten per broker.
   nodePort: 30070

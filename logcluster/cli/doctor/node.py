@@ -135,7 +135,7 @@ def certificate_host(config: NodeConfig) -> list[Check]:
     except (OSError, ValueError):
         return []
     hosts = [("advertised", config.listeners.public_host, "listeners.advertised_host", "clients and other nodes")]
-    if config.external_ports:
+    if config.advertised_ports:
         hosts.append(("external", config.external.host, "external.host", "outside clients"))
     return [
         warned(

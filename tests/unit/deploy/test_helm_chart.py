@@ -155,6 +155,34 @@ def test_external_services_reach_only_external_ports(kind):
     assert "LOGCLUSTER_EXTERNAL_ALLOW_ANONYMOUS" not in of_kind(objects, "ConfigMap")["logcluster-environment"]["data"]
 
 
+@pytest.mark.parametrize(
+    ("external", "name"),
+    [
+        ({"type": "LoadBalancer", "host": "log.example.net"}, "log.example.net"),
+        ({"type": "NodePort", "domain": "example.net", "nodePort": 32750}, "*.example.net"),
+    ],
+)
+def test_a_single_external_service_needs_no_address_for_each_broker(external, name, tmp_path):
+    objects = render({**EVERYTHING, "external": {**external, "singleService": True}})
+
+    (service,) = [one for one in of_kind(objects, "Service").values() if "type" in one["spec"]]
+    kubernetes_validate.validate(service, "1.34", strict=True)
+    assert not service["spec"]["publishNotReadyAddresses"]
+    assert service["spec"]["selector"]["app.kubernetes.io/component"] == "broker"
+    targets = [port["targetPort"] for port in service["spec"]["ports"]]
+    assert targets == ["ext-grpc", "ext-amqp", "ext-mqtt", "ext-sqs"]
+    rules = of_kind(objects, "NetworkPolicy")["logcluster"]["spec"]["ingress"]
+    assert [port["port"] for rule in rules if "from" not in rule for port in rule["ports"]] == targets
+    assert name in of_kind(objects, "Certificate")["logcluster"]["spec"]["dnsNames"]
+
+    pod = of_kind(objects, "StatefulSet")["logcluster"]["spec"]["template"]["spec"]
+    assert "LOGCLUSTER_POD_EXTERNAL" not in json.dumps(pod)
+    ports = {port["name"]: port["containerPort"] for port in pod["containers"][0]["ports"]}
+    config = node_config(objects, tmp_path, "logcluster-0")
+    assert all(ports[target] == config.external_ports[f"{target[4:]}_port"] for target in targets)
+    assert not (any(config.external_address) or config.external.allow_anonymous)
+
+
 def test_only_the_init_container_of_a_node_has_a_token():
     for one in of_kind(render(EVERYTHING), "StatefulSet").values():
         spec = one["spec"]["template"]["spec"]
@@ -237,6 +265,8 @@ def test_the_alert_rules_are_those_of_the_package():
         ({"settings": {"listeners": {"grpc_port": 8080}}}, "grpc_port"),
         ({"tls": {"existingSecret": "mine"}}, "require tls.enabled"),
         ({"external": {"type": "LoadBalancer"}}, "would expose a cluster without users"),
+        ({"external": {"type": "LoadBalancer", "singleService": True}}, "would expose a cluster without users"),
+        ({"external": {"singleService": True}}, "no effect"),
         ({"external": {"domain": "example.net"}}, "no effect"),
         ({**USERS, "external": {"type": "LoadBalancer", "host": "example.net"}}, "requires external.type=NodePort"),
         ({**USERS, "external": {"type": "NodePort", "nodePort": 32760}}, "above 32767"),

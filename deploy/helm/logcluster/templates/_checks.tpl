@@ -47,19 +47,19 @@
 {{- if not (or $hasUsers $external.allowAnonymous) -}}
 {{- fail "external.type would expose a cluster without users, in which every client has full access. Set admin.passwordSecret, or external.allowAnonymous=true if you intend that." -}}
 {{- end -}}
-{{- if and $external.host (or $external.domain (ne $external.type "NodePort")) -}}
-{{- fail "external.host requires external.type=NodePort, and excludes external.domain. Each load balancer has its own address." -}}
+{{- if and $external.host (or $external.domain (and (ne $external.type "NodePort") (not $external.singleService))) -}}
+{{- fail "external.host requires external.type=NodePort or external.singleService, and excludes external.domain. Each load balancer has its own address." -}}
 {{- end -}}
 {{- $manager := $values.tls.certManager -}}
 {{- if and $values.tls.enabled (not (or $values.tls.existingSecret $external.domain $external.host $manager.dnsNames $manager.ipAddresses)) -}}
 {{- fail "The certificate would not cover the external addresses. Set external.domain or external.host, or list the addresses in tls.certManager." -}}
 {{- end -}}
-{{- $lastPort := add $external.nodePort 9 (mul 10 $values.brokers.replicas $values.brokers.processes) -}}
+{{- $lastPort := add $external.nodePort 9 (ternary (mul 10 $values.brokers.replicas $values.brokers.processes) 0 (not $external.singleService)) -}}
 {{- if and (eq $external.type "NodePort") (le (int $external.nodePort) 32767) (gt $lastPort 32767) -}}
 {{- fail (printf "The node ports would end at %v, above 32767. Lower external.nodePort." $lastPort) -}}
 {{- end -}}
-{{- else if or $external.domain $external.host -}}
-{{- fail "external.domain and external.host have no effect unless external.type is LoadBalancer or NodePort." -}}
+{{- else if or $external.domain $external.host $external.singleService -}}
+{{- fail "external.domain, external.host and external.singleService have no effect unless external.type is LoadBalancer or NodePort." -}}
 {{- end -}}
 {{- end }}
 
@@ -91,7 +91,7 @@
 {{- if regexMatch "^logcluster(-[0-9]+)?$" .name }}{{ $processes = add1 $processes }}{{ end -}}
 {{- end -}}
 {{- $exposed := dig "spec" "type" "" (lookup "v1" "Service" $.Release.Namespace (printf "%s-external" $name)) -}}
-{{- if and (gt (int $.Values.brokers.processes) $processes) (eq $exposed "NodePort") (eq $.Values.external.type "NodePort") -}}
+{{- if and (gt (int $.Values.brokers.processes) $processes) (eq $exposed "NodePort") (eq $.Values.external.type "NodePort") (not $.Values.external.singleService) -}}
 {{- fail "Raising brokers.processes renumbers the node ports, which are in use. Upgrade with external.type=none first." -}}
 {{- end -}}
 {{- /* Otherwise the pods would restart, and reject every client, before the hook misses the password. */ -}}

@@ -19,7 +19,7 @@
     - name: LOGCLUSTER_POD_ZONE_LABEL
       value: {{ $values.zones.label | quote }}
     {{- end }}
-    {{- if and (eq .set.component "broker") (ne $values.external.type "none") }}
+    {{- if and (eq .set.component "broker") (ne $values.external.type "none") (not $values.external.singleService) }}
     - name: LOGCLUSTER_POD_EXTERNAL
       value: {{ $values.external.type }}
     {{- if $values.external.domain }}

@@ -73,6 +73,9 @@ tolerations:
 {{- if .Values.scaling.rebalance -}}
 {{- $_ := set $variables "LOGCLUSTER_BALANCE_ON_NEW_BROKER" "true" -}}
 {{- end -}}
+{{- if and .Values.external.singleService (ne .Values.external.type "none") -}}
+{{- $_ := set $variables "LOGCLUSTER_EXTERNAL_OPEN_WITHOUT_HOST" "true" -}}
+{{- end -}}
 {{- if and .Values.external.allowAnonymous (ne .Values.external.type "none") -}}
 {{- $_ := set $variables "LOGCLUSTER_EXTERNAL_ALLOW_ANONYMOUS" "true" -}}
 {{- else if .Values.admin.passwordSecret -}}

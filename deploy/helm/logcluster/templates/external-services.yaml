@@ -3,7 +3,7 @@
 {{- $name := include "logcluster.name" . }}
 {{- $processes := int .Values.brokers.processes }}
 {{- /* The bootstrap Service comes first, as ordinal -1. */}}
-{{- range $ordinal := untilStep -1 (int .Values.brokers.replicas) 1 }}
+{{- range $ordinal := untilStep -1 (ternary (int .Values.brokers.replicas) 0 (not $external.singleService)) 1 }}
 {{- $isBootstrap := lt $ordinal 0 }}
 {{- $target := ternary $name (printf "%s-%d" $name $ordinal) $isBootstrap }}
 {{- $firstPort := add $external.nodePort (ternary 0 (add 10 (mul 10 $ordinal $processes)) $isBootstrap) }}
@@ -45,7 +45,7 @@ spec:
     {{- end }}
   ports:
     {{- range include "logcluster.ports" (ternary 1 $processes $isBootstrap) | fromYamlArray }}
-    {{- if .external }}
+    {{- if and .external (not (and .perBroker $external.singleService)) }}
     - name: {{ .name }}
       port: {{ .port }}
       targetPort: ext-{{ .name }}

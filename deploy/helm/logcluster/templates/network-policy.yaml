@@ -44,7 +44,7 @@ spec:
     {{- if ne $.Values.external.type "none" }}
     - ports:
         {{- range include "logcluster.ports" $.Values.brokers.processes | fromYamlArray }}
-        {{- if .external }}
+        {{- if and .external (not (and .perBroker $.Values.external.singleService)) }}
         - port: ext-{{ .name }}
         {{- end }}
         {{- end }}

@@ -41,7 +41,7 @@ subjects:
     name: {{ $name }}
     namespace: {{ .Release.Namespace | quote }}
 {{- $external := .Values.external }}
-{{- if or .Values.zones.enabled (and (eq $external.type "NodePort") (not $external.domain) (not $external.host)) }}
+{{- if or .Values.zones.enabled (and (eq $external.type "NodePort") (not $external.domain) (not $external.host) (not $external.singleService)) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
