@@ -133,6 +133,7 @@ nav:
           - reference/python/tracing.md
           - reference/python/worker.md
       - reference/java.md
+      - reference/go.md
       - reference/grpc.md
       - reference/kafka-compatibility.md
       - reference/amqp-compatibility.md

@@ -1,0 +1,51 @@
+package logcluster
+
+import (
+	"context"
+	"sync"
+)
+
+// A monitor is a mutex with a condition variable whose waits can be cancelled.
+type monitor struct {
+	sync.Mutex
+	changed chan struct{} // nil while nobody waits
+}
+
+// await releases the lock until ready returns true or ctx ends. The caller holds the lock.
+func (m *monitor) await(ctx context.Context, ready func() bool) error {
+	for !ready() {
+		if err := contextError(ctx); err != nil {
+			return err
+		}
+		if m.changed == nil {
+			m.changed = make(chan struct{})
+		}
+		changed := m.changed
+		m.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		m.Lock()
+	}
+	return nil
+}
+
+// until is await without cancellation.
+func (m *monitor) until(ready func() bool) { _ = m.await(context.Background(), ready) }
+
+// broadcast makes all waiters check their conditions. The caller holds the lock.
+func (m *monitor) broadcast() {
+	if m.changed != nil {
+		close(m.changed)
+		m.changed = nil
+	}
+}
+
+// update runs change with the lock held, and broadcasts.
+func (m *monitor) update(change func()) {
+	m.Lock()
+	defer m.Unlock()
+	change()
+	m.broadcast()
+}

@@ -1,0 +1,153 @@
+// The conformance driver of the Go library. The README in the parent directory has its protocol.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log"
+	"os"
+	"sync"
+	"time"
+
+	"logcluster.example/clients/go/logcluster"
+)
+
+type object = map[string]any
+
+type millis int64
+
+func (m millis) duration() time.Duration { return time.Duration(m) * time.Millisecond }
+
+type request struct {
+	ID, On, Concurrency         int
+	Do, Address, User, Password string
+	Topic, Group, Codec         string
+	Action, Reason              string
+	Fail                        *string
+	Latest, Batch               bool
+	Wait                        *bool
+	Offset                      *int64
+	Partitions, Inputs          []int
+	Records, Outputs            []outgoing
+
+	CAFile            string `json:"ca_file"`
+	Timeout           millis `json:"timeout_ms"`
+	Lease             millis `json:"lease_ms"`
+	Delay             millis `json:"delay_ms"`
+	Timestamp         *int64 `json:"timestamp_ms"`
+	MaxUnacknowledged int    `json:"max_unacknowledged"`
+}
+
+type header struct {
+	Key   string `json:"name"`
+	Value []byte `json:"value"`
+}
+
+type outgoing struct {
+	Topic     string
+	Key       []byte
+	Value     *json.RawMessage
+	Headers   []header
+	Partition *int
+	Timestamp *int64 `json:"timestamp_ms"`
+	Delay     millis `json:"delay_ms"`
+}
+
+func toRecord[T any](o outgoing) logcluster.Record[T] {
+	record := logcluster.Record[T]{Key: o.Key, Tombstone: o.Value == nil, Partition: o.Partition, Delay: o.Delay.duration()}
+	if o.Value != nil {
+		check(json.Unmarshal(*o.Value, &record.Value))
+	}
+	for _, h := range o.Headers {
+		record.Headers = append(record.Headers, logcluster.Header(h))
+	}
+	if o.Timestamp != nil {
+		record.Timestamp = time.UnixMilli(*o.Timestamp)
+	}
+	return record
+}
+
+func fromRecord[T any](r logcluster.Received[T]) object {
+	headers := []header{}
+	for _, h := range r.Headers {
+		headers = append(headers, header(h))
+	}
+	in := object{
+		"topic": r.Topic, "partition": r.Partition, "offset": r.Offset,
+		"key": r.Key, "value": r.Value, "headers": headers, "timestamp_ms": r.Timestamp.UnixMilli(),
+	}
+	if r.Tombstone {
+		in["value"] = nil
+	}
+	return in
+}
+
+func fromError(err error) object {
+	e, ok := errors.AsType[*logcluster.Error](err)
+	if !ok {
+		return object{"message": err.Error()}
+	}
+	described := object{
+		"message": e.Message, "name": e.Name, "code": e.Code, "hint": e.Hint, "retriable": e.Retriable, "definite": e.Definite,
+	}
+	if e.Name == logcluster.ErrUndecodableRecord {
+		described["partition"], described["offset"] = json.Number(e.Facts["partition"]), json.Number(e.Facts["offset"])
+	}
+	return described
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+// A target is an open object, which performs the requests that name it.
+type target interface {
+	perform(context.Context, request) (any, error)
+}
+
+var targets, running sync.Map // by request ID
+
+func perform(ctx context.Context, r request) (any, error) {
+	switch r.Do {
+	case "connect":
+		return nil, connect(ctx, r)
+	case "cancel":
+		if cancel, ok := running.Load(r.On); ok {
+			cancel.(context.CancelFunc)()
+		}
+		return nil, nil
+	}
+	t, _ := targets.Load(r.On)
+	return t.(target).perform(ctx, r)
+}
+
+func main() {
+	input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	var writing sync.Mutex
+	for {
+		var r request
+		err := input.Decode(&r)
+		if err == io.EOF {
+			return
+		}
+		check(err)
+		ctx, cancel := context.WithCancel(context.Background())
+		running.Store(r.ID, cancel)
+		go func() {
+			defer running.Delete(r.ID)
+			defer cancel()
+			result, err := perform(ctx, r)
+			response := object{"id": r.ID, "ok": result}
+			if err != nil {
+				response = object{"id": r.ID, "error": fromError(err)}
+			}
+			writing.Lock()
+			defer writing.Unlock()
+			check(output.Encode(response))
+		}()
+	}
+}
