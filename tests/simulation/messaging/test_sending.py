@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 
 import grpc
 import pytest
+from support.sim.teams import ANN, PASSWORD, ROOT, with_teams
 
 from logcluster.core.messaging.producer_tokens import EPOCH_MAX, SEQUENCES_MAX, decode_token
 from logcluster.model import errors
@@ -18,7 +19,6 @@ from logcluster.sim.workload.messaging.client import MessagingClient, Sender, St
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord as Record
-from support.sim.teams import ANN, PASSWORD, ROOT, with_teams
 
 
 def with_topic(partitions=1, brokers=3, **config):

@@ -1,0 +1,43 @@
+/** Converts the values of a topic to and from bytes. */
+export interface Codec<T> {
+  /** Returns `null` for a tombstone. */
+  encode(value: T): Uint8Array | null;
+  decode(data: Buffer): T;
+  /** Returns the value of a tombstone. Without this method, a tombstone is undecodable. */
+  tombstone?(): T;
+}
+
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** Unchanged bytes. */
+export const bytes: Codec<Uint8Array> = {
+  encode: (value) => value,
+  decode: (data) => data,
+};
+
+/** UTF-8 text. Malformed text is undecodable. */
+export const string: Codec<string> = {
+  encode: (value) => Buffer.from(value),
+  decode: (data) => utf8.decode(data),
+};
+
+/**
+ * JSON. `json<Order>()` trusts the writers of the topic.
+ *
+ * @param parse Validates each received value, as in `json(OrderSchema.parse)`.
+ */
+export function json<T = unknown>(parse: (value: unknown) => T = (value) => value as T): Codec<T> {
+  return {
+    encode: (value) => string.encode(JSON.stringify(value)),
+    decode: (data) => parse(JSON.parse(string.decode(data))),
+  };
+}
+
+/** Extends a codec to send and receive tombstones as `null`. */
+export function nullable<T>(codec: Codec<T>): Codec<T | null> {
+  return {
+    encode: (value) => (value === null ? null : codec.encode(value)),
+    decode: (data) => codec.decode(data),
+    tombstone: () => null,
+  };
+}

@@ -1,0 +1,93 @@
+import type { OutgoingRecord } from "../build/logcluster/v1/messaging.js";
+import type { Record as StoredRecord } from "../build/logcluster/v1/record.js";
+import type { Codec } from "./codecs.js";
+import { describe, failure, integer, milliseconds, UndecodableRecordError } from "./errors.js";
+
+export const MiB = 2 ** 20;
+const RECORD_BYTES_MAX = 8 * MiB;
+const HEADERS_MAX = 1_000;
+
+/** Strings are stored as UTF-8. */
+type Data = string | Uint8Array | null;
+
+export interface RecordOptions {
+  /** Records with the same key go to the same partition, and keep their order. */
+  key?: Data | undefined;
+  /** An object, or name-value pairs. */
+  headers?: Readonly<Record<string, Data>> | Iterable<readonly [string, Data]> | undefined;
+  /** A date, or Unix time in milliseconds. The default is the broker's time. */
+  timestamp?: Date | number | undefined;
+  /** By default, the broker chooses by the key. */
+  partition?: number | undefined;
+}
+
+/** A received record. */
+export interface Message<T> {
+  readonly topic: string;
+  readonly partition: number;
+  readonly offset: bigint;
+  readonly key: Buffer | null;
+  readonly value: T;
+  /** A name can occur several times. For lookups, use `new Map(headers)`. */
+  readonly headers: readonly (readonly [name: string, value: Buffer | null])[];
+  /** Unix time in milliseconds. */
+  readonly timestamp: number;
+}
+
+/** Validates and copies all fields, so that a record can neither fail a shared call nor change in a retry. */
+export function encode<T>(codec: Codec<T>, value: T, options: RecordOptions & { delayMs?: number }): OutgoingRecord {
+  let record: OutgoingRecord;
+  try {
+    const { key = null, headers = [], timestamp, partition, delayMs = 0 } = options;
+    const pairs = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
+    integer("the number of headers", pairs.length, 0, HEADERS_MAX);
+    record = {
+      key: copy(key),
+      value: copy(codec.encode(value)),
+      headers: pairs.map(([name, data]) => ({ key: String(name), value: copy(data) })),
+      timestampMs: timestamp === undefined ? undefined : milliseconds("timestamp", timestamp),
+      partition: partition === undefined ? undefined : integer("partition", partition, 0),
+      deliverAtMs: delayMs === 0 ? 0n : BigInt(Date.now()) + milliseconds("delayMs", delayMs),
+    };
+  } catch (cause) {
+    throw failure("InvalidRecord", `cannot encode the record: ${describe(cause)}`, { cause });
+  }
+  if (sizeOf(record) > RECORD_BYTES_MAX) {
+    throw failure("MessageTooLarge", `the record has ${sizeOf(record)} bytes, and the limit is ${RECORD_BYTES_MAX}`);
+  }
+  return record;
+}
+
+export function decode<T>(
+  codec: Codec<T>,
+  { topic, partition }: { topic: string; partition: number },
+  record: StoredRecord,
+): Message<T> | UndecodableRecordError {
+  const raw = {
+    topic,
+    partition,
+    offset: record.offset,
+    key: record.key ?? null,
+    value: record.value ?? null,
+    headers: record.headers.map(({ key, value }) => [key, value ?? null] as const),
+    timestamp: Number(record.timestampMs ?? -1),
+  };
+  try {
+    if (raw.value) return { ...raw, value: codec.decode(raw.value) };
+    if (codec.tombstone) return { ...raw, value: codec.tombstone() };
+    throw new TypeError("it is a tombstone, which needs a `nullable` codec");
+  } catch (cause) {
+    return new UndecodableRecordError(raw, cause);
+  }
+}
+
+/** Includes an allowance for the other fields and the framing. */
+export function sizeOf({ key, value, headers }: OutgoingRecord | StoredRecord): number {
+  let size = 64 + (key?.length ?? 0) + (value?.length ?? 0);
+  for (const header of headers) size += 8 + Buffer.byteLength(header.key) + (header.value?.length ?? 0);
+  return size;
+}
+
+function copy(data: Data): Buffer | undefined {
+  return data === null ? undefined : Buffer.from(data);
+}

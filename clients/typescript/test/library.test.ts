@@ -1,0 +1,330 @@
+// Cases that the conformance suite cannot provoke with real brokers.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { getEventListeners, once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
+import { describe, it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+import { status } from "@grpc/grpc-js";
+import { ReceiptOutcome } from "../build/logcluster/v1/leases.js";
+import { TransactOutcome } from "../build/logcluster/v1/messaging.js";
+import { Deferred } from "../src/async.js";
+import { bytes, connect, type Handler, json, output, string } from "../src/index.js";
+import { FakeBroker, never, refusal } from "./fake-broker.js";
+
+const SUITE = { concurrency: true, timeout: 60_000 };
+const GROUP = { group: "g" };
+const RESET = { code: status.UNAVAILABLE };
+
+/** Resolves if the program exits by itself, and without an error. */
+function run(program: string) {
+  const source = `import { connect, string } from "${new URL("../src/index.js", import.meta.url)}"; ${program}`;
+  return promisify(execFile)(process.execPath, ["--input-type=module", "--eval", source], { timeout: 50_000 });
+}
+
+describe("a process", SUITE, () => {
+  it("sends its records before it exits, and prints failures that nobody awaits", async () => {
+    await using broker = await FakeBroker.start();
+    broker.send.fail(RESET, RESET, refusal("DiskFull"));
+    const { stderr } = await run(`(await connect("${broker.address}")).producer("t", string).send("a");`);
+    assert.deepEqual(broker.sent, [["a"], ["a"], ["a"]]);
+    assert.match(stderr, /a send to t has failed/);
+  });
+
+  it("exits after close, even if a TLS handshake has hung", async () => {
+    await using broker = await FakeBroker.start();
+    await using frozen = createServer((socket) => socket.resume()).listen(0, "127.0.0.1");
+    await once(frozen, "listening");
+    await run(`
+      await connect("127.0.0.1:${(frozen.address() as AddressInfo).port}", { tls: true, timeoutMs: 1 }).catch(() => {});
+      const client = await connect("${broker.address}");
+      client.work("t", string, { group: "g" }, () => {});
+      await client.subscribe("t", string, { group: "g" });
+      await client.close();`);
+  });
+});
+
+describe("a client", SUITE, () => {
+  it("refuses unsafe or mistaken options", async () => {
+    await using broker = await FakeBroker.start();
+    const { address, client } = broker;
+    const unrecognizedLoopback = address.replace("127.0.0.1", "[::ffff:127.0.0.1]");
+    for (const mistake of [
+      () => connect(unrecognizedLoopback, { user: "a", password: "b" }),
+      () => connect(unrecognizedLoopback, { token: () => "a" }),
+      () => connect(address, { user: "a" }),
+      () => connect(address, { tls: { ca: "ca.crt" } }),
+      () => connect(""),
+      () => client.subscribe("t", string, { group: "" }),
+      () => client.subscribe("t", string, { partitions: [] }),
+      () => client.work("t", string, { ...GROUP, concurrency: 0 }, () => {}),
+      // @ts-expect-error: `json` is not called.
+      () => client.work("t", json, GROUP, () => {}),
+    ])
+      await assert.rejects(mistake, { name: "InvalidConfig" });
+  });
+
+  it("names the version that it needs", async () => {
+    await using broker = await FakeBroker.start();
+    broker.transact.fail({ code: status.UNIMPLEMENTED });
+    await assert.rejects(broker.client.transact({}), { name: "UnsupportedVersion", message: /0\.14/ });
+  });
+
+  it("honors retry_after_ms, and reconnects only if the broker is at fault", async () => {
+    await using broker = await FakeBroker.start();
+    broker.transact.fail(
+      refusal("Overloaded", { retriable: "true", retry_after_ms: "300" }),
+      refusal("RequestTimedOut", { retriable: "true" }),
+      refusal("NotReady", { retriable: "true" }),
+      RESET,
+    );
+    await broker.client.transact({});
+    const { calls } = broker.transact;
+    assert.ok(calls[1]!.at - calls[0]!.at > 290);
+    assert.deepEqual(
+      calls.map(({ peer }) => calls.findIndex((call) => call.peer === peer)),
+      [0, 0, 0, 3, 4],
+    );
+  });
+
+  it("gives up on a token provider that hangs", async () => {
+    await using broker = await FakeBroker.start();
+    await assert.rejects(connect(broker.address, { token: never, timeoutMs: 1 }), /token provider/);
+  });
+});
+
+describe("a producer", SUITE, () => {
+  it("copies its records, and follows partial responses, sizes and throttling", async () => {
+    await using broker = await FakeBroker.start();
+    broker.send.replies.push(() => ({ partitions: [0], offsets: [0n], throttleMs: 200, maxBytes: 1 }));
+    const producer = broker.client.producer("t", bytes);
+    const buffer = Buffer.alloc(1);
+    for (const letter of "abc") producer.send(buffer.fill(letter));
+    await producer.flush();
+    assert.deepEqual(broker.sent, [["a", "b", "c"], ["b"], ["c"]]);
+    assert.ok(broker.send.calls[1]!.at - broker.send.calls[0]!.at > 190);
+  });
+
+  it("abandons the token of a failed call, and tells every running flush", async () => {
+    await using broker = await FakeBroker.start();
+    broker.send.fail(RESET, refusal("DiskFull", { code: "1010", topic: "t" }));
+    const producer = broker.client.producer("t", string);
+    const error = { name: "DiskFull", code: 1010, definite: false, facts: { topic: "t" } };
+    await Promise.all(
+      [producer.send("a"), producer.flush(), producer.flush()].map((each) => assert.rejects(each, error)),
+    );
+    await producer.send("b");
+    assert.equal(String(broker.open.calls[1]!.abandonedToken), "token 1");
+    assert.deepEqual(
+      broker.send.calls.map(({ token, isRetry }) => `${token} ${isRetry}`),
+      ["token 1 false", "token 1 true", "token 2 false"],
+    );
+  });
+
+  it("fails invalid records alone, and reports them when the client closes", async () => {
+    await using broker = await FakeBroker.start();
+    const producer = broker.client.producer("t", json());
+    for (const options of [{ partition: 0.5 }, { timestamp: NaN }, { delayMs: -1 }, {}]) producer.send(1, options);
+    producer.send(undefined);
+    await assert.rejects(broker.client.close(), { name: "InvalidRecord", message: /^4 sends/ });
+    assert.deepEqual(broker.sent, [["1"]]);
+  });
+
+  it("is not ready while 32 MiB are unconfirmed", async () => {
+    await using broker = await FakeBroker.start();
+    const opening = new Deferred<never>();
+    broker.open.usual = () => opening.promise;
+    const producer = broker.client.producer("t", bytes);
+    for (let i = 0; i < 32; i++) producer.send(Buffer.alloc(2 ** 20));
+    await broker.until(() => broker.open.calls.length > 0);
+    await assert.rejects(producer.ready({ signal: AbortSignal.timeout(10) }), { name: "TimeoutError" });
+    opening.reject(refusal("UnknownServerError", { definite: "false" }));
+    await producer.ready();
+    await assert.rejects(producer.close(), { definite: true });
+  });
+
+  it("adds one listener to a shared signal, and removes it", async () => {
+    await using broker = await FakeBroker.start();
+    const { signal } = new AbortController();
+    const producer = broker.client.producer("t", string);
+    const sends = Array.from({ length: 20 }, () => producer.send("a", { signal }));
+    assert.equal(getEventListeners(signal, "abort").length, 1);
+    await Promise.all(sends);
+    assert.equal(getEventListeners(signal, "abort").length, 0);
+  });
+});
+
+describe("a subscription", SUITE, () => {
+  it("commits the current record after an abort, but not after break", async () => {
+    await using broker = await FakeBroker.start();
+    for await (const { offset } of await broker.client.subscribe("t", string, GROUP)) if (offset === 1n) break;
+    assert.equal(broker.stream.acknowledged, 0n);
+    const stop = new AbortController();
+    for await (const { offset } of await broker.client.subscribe("t", string, { ...GROUP, signal: stop.signal })) {
+      if (offset === 1n) stop.abort();
+    }
+    assert.equal(broker.stream.acknowledged, 1n);
+  });
+
+  it("answers a recall although the loop never waits for I/O", async () => {
+    await using broker = await FakeBroker.start();
+    broker.log = Array(1_000).fill("");
+    const isRecalled = () => broker.stream.requests.some(({ recalled }) => recalled);
+    let expected = 0n;
+    for await (const { offset } of await broker.client.subscribe("t", string, GROUP)) {
+      assert.equal(offset, expected++);
+      if (offset === 0n) broker.stream.write({ recall: true });
+      if (isRecalled() || offset === 999n) break;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+    }
+    assert.ok(expected < 1_000n);
+  });
+
+  it("reopens once with a new token when its credentials expire", async () => {
+    let tokens = 0;
+    await using broker = await FakeBroker.start({ token: async () => `t${++tokens}` });
+    broker.log = [];
+    const subscription = await broker.client.subscribe("t", string);
+    broker.streamRefusal = refusal("AuthenticationFailed");
+    broker.stream.fail(broker.streamRefusal);
+    await assert.rejects(subscription.receive(), { name: "AuthenticationFailed" });
+    assert.deepEqual(
+      broker.streams.flatMap(({ call }) => call.metadata.get("authorization")),
+      ["Bearer t2", "Bearer t3"],
+    );
+  });
+
+  it("reports a last commit that has failed", async () => {
+    await using broker = await FakeBroker.start();
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    await subscription.receive();
+    broker.streamRefusal = refusal("GroupAuthorizationFailed");
+    broker.stream.fail(RESET);
+    subscription.ack();
+    await assert.rejects(subscription.close(), /commit is not confirmed/);
+  });
+
+  it("repeats a decoding error until the application skips the record", async () => {
+    await using broker = await FakeBroker.start();
+    broker.log = ["0", "{", null, "3"];
+    const strict = await broker.client.subscribe("t", json());
+    assert.equal((await strict.receiveBatch())?.length, 1);
+    for (let i = 0; i < 2; i++) await assert.rejects(strict.receive(), /offset 1 of t-0/);
+    const skipped: bigint[] = [];
+    const lenient = await broker.client.subscribe("t", json(), {
+      onUndecodable: ({ record }) => skipped.push(record.offset),
+    });
+    await lenient.receive();
+    assert.deepEqual([(await lenient.receive())?.value, skipped], [3, [1n, 2n]]);
+  });
+
+  it("refuses a second reader", async () => {
+    await using broker = await FakeBroker.start();
+    broker.log = [];
+    const subscription = await broker.client.subscribe("t", string);
+    const first = subscription.receive();
+    await assert.rejects(subscription.receive(), /one reader/);
+    await subscription.close();
+    assert.equal(await first, undefined);
+  });
+});
+
+describe("a transaction", SUITE, () => {
+  it("cannot commit past an earlier input whose transaction has failed", async () => {
+    await using broker = await FakeBroker.start();
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    const [first, second, third] = (await subscription.receiveBatch())!;
+    assert.ok(await broker.client.transact({ inputs: [first!] }));
+    await assert.rejects(broker.client.transact({ inputs: [second!], outputs: [output("u", json(), 1n)] }));
+    assert.equal(await broker.client.transact({ inputs: [third!] }), false);
+    assert.equal((await subscription.receive())?.offset, 1n);
+  });
+
+  it("holds back the next record, even if it is not awaited", async () => {
+    await using broker = await FakeBroker.start();
+    broker.transact.replies.push(() =>
+      sleep(100).then(() => ({ outcome: TransactOutcome.TRANSACT_OUTCOME_COMMITTED })),
+    );
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    void broker.client.transact({ inputs: [(await subscription.receive())!] });
+    assert.equal((await subscription.receive())?.offset, 1n);
+  });
+
+  it("reuses neither the inputs nor the token after an unknown outcome", async () => {
+    await using broker = await FakeBroker.start();
+    const inputs = (await (await broker.client.subscribe("t", string, GROUP)).receiveBatch())!;
+    broker.transact.replies.push(() => ({ token: Buffer.from("a"), outcome: TransactOutcome.TRANSACT_OUTCOME_REPEAT }));
+    broker.transact.fail({ code: status.UNKNOWN });
+    await assert.rejects(broker.client.transact({ inputs }), { definite: false });
+    assert.equal(await broker.client.transact({ inputs }), false);
+    await broker.client.transact({});
+    assert.deepEqual(
+      broker.transact.calls.map(({ token, acknowledgements }) => `${token}:${acknowledgements.length}`),
+      [":3", "a:3", ":0"],
+    );
+  });
+});
+
+describe("a worker", SUITE, () => {
+  const lease = { receipt: "r", record: { value: Buffer.from("job") } };
+
+  function workOnce(broker: FakeBroker, leaseMs: number, handler: Handler<string>): Promise<void> {
+    const stop = new AbortController();
+    broker.receive.replies.push(() => ({ leases: [lease], leaseMs }));
+    return broker.client.work("t", string, { ...GROUP, signal: stop.signal }, (job) => {
+      stop.abort();
+      return handler(job);
+    });
+  }
+
+  it("repeats its attempt ID, and names the error of a handler", async () => {
+    await using broker = await FakeBroker.start();
+    broker.receive.fail(RESET);
+    await workOnce(broker, 60_000, () => Promise.reject(new RangeError("bad")));
+    const [first, second] = broker.receive.calls;
+    assert.deepEqual([first!.isRetry, second!.isRetry, second!.attemptId], [false, true, first!.attemptId]);
+    assert.deepEqual(broker.settled, ["RETRY RangeError: bad"]);
+  });
+
+  for (const [cause, reply] of Object.entries({
+    refused: () => ({ outcomes: [ReceiptOutcome.RECEIPT_OUTCOME_EXPIRED] }),
+    unanswered: never,
+  })) {
+    it(`does not acknowledge a job that stops because its extension is ${cause}`, async () => {
+      await using broker = await FakeBroker.start();
+      broker.settle.replies.push(reply);
+      await workOnce(broker, 300, ({ signal }) => once(signal, "abort"));
+      assert.ok(!broker.settled.includes("ACKNOWLEDGE"));
+      assert.match(String(broker.warnings), /lease has ended/);
+    });
+  }
+
+  it("reports a failed settlement that the handler has not awaited", async () => {
+    await using broker = await FakeBroker.start();
+    broker.settle.fail(refusal("GroupAuthorizationFailed"));
+    await assert.rejects(
+      workOnce(broker, 60_000, (job) => void job.reject("no")),
+      { name: "GroupAuthorizationFailed" },
+    );
+    assert.deepEqual(broker.settled, ["REJECT no"]);
+  });
+
+  it("releases jobs that it has not started when it stops", async () => {
+    await using broker = await FakeBroker.start();
+    const stop = new AbortController();
+    broker.receive.replies.push(() => ({ leases: [lease, lease, lease], leaseMs: 60_000 }));
+    await broker.client.work("t", string, { ...GROUP, concurrency: 3, signal: stop.signal }, () => stop.abort());
+    assert.deepEqual([broker.settled.sort(), broker.settle.calls.length], [["ACKNOWLEDGE", "RELEASE", "RELEASE"], 1]);
+  });
+
+  it("lets a running handler send while the client closes", async () => {
+    await using broker = await FakeBroker.start();
+    await workOnce(broker, 60_000, async () => {
+      void broker.client.close();
+      await sleep(10);
+      await broker.client.producer("u", string).send("a");
+    });
+    assert.deepEqual([broker.sent, broker.settled], [[["a"]], ["ACKNOWLEDGE"]]);
+  });
+});
