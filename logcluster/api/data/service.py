@@ -24,7 +24,7 @@ from logcluster.core.replication.read_replica import ClientLocation
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, LogClusterError
 from logcluster.model.internal_topics import is_internal
-from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT
+from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT, FETCH_SIZE_BYTES_MAX
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane.server import LaneServer
@@ -179,8 +179,8 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         if items is None:
             items = await self.fetch_items(request, context)
         size_bytes_default = getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT)
-        if request.strict_max_bytes:
-            size_bytes_default = min(request.max_bytes or size_bytes_default, size_bytes_default)
+        if is_strict := request.strict_max_bytes and request.max_bytes > 0:
+            size_bytes_default = min(request.max_bytes, FETCH_SIZE_BYTES_MAX)
         fetch = partial(
             self._fetch.fetch,
             caller_of(context),
@@ -188,6 +188,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             size_bytes_min=request.min_bytes,
             size_bytes_default=size_bytes_default,
             as_records=is_typed_format(request.format),
+            is_strict=is_strict,
         )
         wait_ms_max = request.max_wait_ms
         if self._quotas is not None and self._quotas.is_on:

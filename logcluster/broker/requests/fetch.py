@@ -67,6 +67,8 @@ from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.runtime.ticks import next_tick
 
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
+STRICT_RECORD_BYTES_MAX: Final = 15 * MIB
+"""A typed record with headers counts as larger than its batch."""
 ENDED_PER_S: Final = 5_000
 """The rate at which many waits are ended, so that other work gets its turns."""
 FOLLOWER_RECHECK_MS: Final = 500
@@ -212,6 +214,7 @@ class FetchHandler:
         size_bytes_max: int = 0,
         size_bytes_default: int = ANSWER_SIZE_BYTES_DEFAULT,
         as_records: bool = False,
+        is_strict: bool = False,
         may_end: bool = False,
     ) -> list[Part]:
         """Read what is committed, and wait for more if it is little. Errors are per partition.
@@ -221,6 +224,7 @@ class FetchHandler:
             size_bytes_max: over all partitions; 0: `size_bytes_default`.
             size_bytes_default: the largest answer that a client accepts which names no size.
             as_records: take the records out of their batches.
+            is_strict: the client has lowered `size_bytes_default`, and asks again for a record that exceeds it.
             may_end: `end_some_waits` is about this one, too.
 
         Returns:
@@ -231,7 +235,7 @@ class FetchHandler:
         wait_ms = min(wait_ms_max, DEADLINE_MS_MAX)
         is_immediate = wait_ms <= 0
         if is_immediate:
-            budget = _Budget(*sizes, as_records=as_records)
+            budget = _Budget(*sizes, as_records=as_records, is_strict=is_strict)
             parts, _ = await self._read_all(caller, items, budget, write)
             if budget.loading is None or not budget.is_untouched:
                 self._count(budget)
@@ -248,7 +252,7 @@ class FetchHandler:
             timer: asyncio.TimerHandle | None = None
             try:
                 await self._watch(items, woken, watched)
-                budget = _Budget(*sizes, as_records=as_records)
+                budget = _Budget(*sizes, as_records=as_records, is_strict=is_strict)
                 # Such a client would take an empty response for the end of the partition.
                 budget.may_load = not is_immediate or self._clock.monotonic_ms() < deadline_ms
                 budget.refuses_idle = refuses_idle
@@ -349,9 +353,8 @@ class FetchHandler:
             except NoRoomLeft:
                 budget.room = 0
             except LogClusterError as error:
-                # A reader with a small, strict limit is only asking for the record's size.
-                is_asking = isinstance(error, MessageTooLarge) and budget.first_size_bytes_max <= MIB
-                fetched, size_bytes = self._refusal(item, error, is_counted=not is_asking), 0
+                is_expected = isinstance(error, MessageTooLarge) and budget.is_strict
+                fetched, size_bytes = self._refusal(item, error, is_counted=not is_expected), 0
                 is_complete = True
             if budget.room <= 0:
                 is_complete = True
@@ -590,6 +593,7 @@ class _Budget:
         "has_follower",
         "held_bytes",
         "is_of_records",
+        "is_strict",
         "is_untouched",
         "loading",
         "may_load",
@@ -599,11 +603,20 @@ class _Budget:
         "user",
     )
 
-    def __init__(self, size_bytes_min: int, size_bytes_max: int, size_bytes_default: int, *, as_records: bool) -> None:
+    def __init__(
+        self,
+        size_bytes_min: int,
+        size_bytes_max: int,
+        size_bytes_default: int,
+        *,
+        as_records: bool,
+        is_strict: bool = False,
+    ) -> None:
         self.room = min(size_bytes_max or size_bytes_default, FETCH_SIZE_BYTES_MAX)
         self.first_size_bytes_max = max(self.room, size_bytes_default)
         self.size_bytes_min = max(1, size_bytes_min)
         self.is_of_records = as_records
+        self.is_strict = is_strict
         self.is_untouched = True
         self.has_follower = False
         """Whether any partition was read as a follower."""
@@ -617,7 +630,8 @@ class _Budget:
         """Whether partitions without new records fail, because this broker may no longer lead them."""
         if as_records:
             self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
-            self.first_size_bytes_max = min(self.first_size_bytes_max, BATCH_SIZE_BYTES_MAX)
+            record_bytes_max = STRICT_RECORD_BYTES_MAX if is_strict else BATCH_SIZE_BYTES_MAX
+            self.first_size_bytes_max = min(self.first_size_bytes_max, record_bytes_max)
 
     def hold(self, size_bytes: int) -> None:
         if self.buffers is not None:

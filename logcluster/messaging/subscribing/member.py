@@ -92,6 +92,8 @@ class Member:
     async def _heartbeat(self) -> None:
         request = self._membership.next_heartbeat()
         if self._membership.answered(request, await self._call("Heartbeat", request)):
+            # At once: the coordinator would wait in vain for the release of a partition that was never reported.
+            self._membership.assigned(self._membership.to_assign)
             self._session.progressed.set()
 
     async def watch(self) -> None:

@@ -105,10 +105,14 @@ class Progress:
                 self._start(track)
             if self._positions and session.is_accepted:
                 self.announce()
-        if released := window.release():
-            session.membership.revoked(map(_assigned, released))
+        self._release([_assigned(track) for track in window.release()])
+
+    def _release(self, partitions: Collection[AssignedPartition]) -> None:
+        if partitions:
+            membership = self._session.membership
+            membership.revoked(set(partitions) - membership.may_have)  # some may have been assigned again meanwhile
             self._member.wake.set()
-            session.progressed.set()
+            self._session.progressed.set()
 
     def announce(self) -> None:
         """Tell the client where the newly started partitions are."""
@@ -118,11 +122,11 @@ class Progress:
 
     async def _follow_assignment(self) -> None:
         session, membership = self._session, self._session.membership
-        # A partition of a recreated topic is left alone: the stream ends when this broker learns of the deletion.
-        if added := [item for item in membership.to_assign if session.topic_ids.get(item.topic) == item.topic_id]:
-            membership.assigned(added)
-            self._member.wake.set()
-            await self._add([(item.topic, item.partition) for item in added])
+        # This broker and the coordinator do not learn of a recreated topic at the same time.
+        foreign = {item for item in membership.owned if session.topic_ids.get(item.topic) != item.topic_id}
+        keys = {(item.topic, item.partition) for item in membership.owned - foreign}
+        await self._add(sorted(keys - self._window.tracks.keys()))
+        self._release(foreign - membership.may_have)
         revoked = {(item.topic, item.partition) for item in membership.to_revoke}
         for key, track in self._window.tracks.items():
             if track.is_revoked != (key in revoked):

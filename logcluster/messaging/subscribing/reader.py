@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from logcluster.broker.cluster_clock import expiry_ms
+from logcluster.broker.requests.fetch import STRICT_RECORD_BYTES_MAX
 from logcluster.client.retry import is_transient
 from logcluster.core.messaging.window import Track
 from logcluster.messaging.subscribing.leaders import UNREACHABLE_MS, Leaders
 from logcluster.messaging.subscribing.session import Session
 from logcluster.model.errors import LogClusterError, MessageTooLarge, OffsetOutOfRange
-from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB, MIB
+from logcluster.model.limits import KIB, MIB
 from logcluster.record.expiry import is_expired, may_expire
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
@@ -73,6 +74,7 @@ class Reader:
         """When a partition began to fail, and when to try it again."""
         self._wanted_bytes = FETCH_BYTES_MIN
         self._held_bytes = 0
+        self._is_behind = False
 
     async def run(self) -> None:
         try:
@@ -99,9 +101,7 @@ class Reader:
         parts, pause_ms = await self._fetch()
         size_bytes = sum(part.size_bytes for part in parts)
         self._hold(size_bytes)
-        is_behind = 2 * size_bytes > FETCH_BYTES_MIN or any(
-            part.fetched.next_offset < part.fetched.last_stable_offset for part in parts
-        )
+        is_behind, self._is_behind = self._is_behind, False
         began_ms, session = self._clock.monotonic_ms(), self._session
         while parts:
             if await session.writable.until(self._can_send, STALLED_MS):
@@ -111,8 +111,12 @@ class Reader:
                 return False
         self._hold(0)
         taken_ms = self._clock.monotonic_ms() - began_ms
-        wanted_bytes = self._wanted_bytes * GROWTH if is_behind and taken_ms < SLOW_MS else self._wanted_bytes // GROWTH
-        self._wanted_bytes = min(max(wanted_bytes, FETCH_BYTES_MIN), FETCH_BYTES_MAX)
+        if (is_behind or 2 * size_bytes > FETCH_BYTES_MIN) and taken_ms < SLOW_MS:
+            self._wanted_bytes = min(
+                max(size_bytes, self._wanted_bytes if is_behind else FETCH_BYTES_MIN) * GROWTH, FETCH_BYTES_MAX
+            )
+        else:
+            self._wanted_bytes = max(self._wanted_bytes // GROWTH, FETCH_BYTES_MIN)
         if pause_ms > taken_ms:
             await self._clock.sleep_ms(pause_ms - taken_ms)
         return True
@@ -184,6 +188,7 @@ class Reader:
     def _take(self, track: Track, epoch: int, fetched: data_pb2.PartitionFetch, parts: deque[_Part]) -> bool:
         """Handle one partition of a response, and return whether it had anything to report."""
         self._large.pop(track, None)
+        self._is_behind |= fetched.next_offset < fetched.last_stable_offset
         if fetched.error.code:
             self._failed(track, error_from_detail(fetched.error), fetched.log_start_offset)
         elif fetched.HasField("diverging_epoch"):
@@ -231,7 +236,7 @@ class Reader:
 
     def _failed(self, track: Track, error: LogClusterError, log_start_offset: int) -> None:
         size_bytes = int(str(error.facts.get("size_bytes", 0)))
-        if isinstance(error, MessageTooLarge) and self._held_bytes < size_bytes <= BATCH_SIZE_BYTES_MAX:
+        if isinstance(error, MessageTooLarge) and self._held_bytes < size_bytes <= STRICT_RECORD_BYTES_MAX:
             self._large[track] = size_bytes + KIB  # the leader's first estimate omits the envelope
         elif isinstance(error, OffsetOutOfRange) and track.position < log_start_offset:
             if self._session.group:

@@ -67,7 +67,7 @@ async def subscribe(backend: Backend, call: Call, log_limit: KeyedLogRateLimit) 
     backend.admit(call.caller)
     try:
         async with asyncio.timeout(SILENCE_MS / 1000):
-            first = await call.read() or pb.SubscribeRequest()
+            first = await _read(call) or pb.SubscribeRequest()
     except TimeoutError:
         raise _silence() from None
     account, size_bytes = backend.pool.account(), first.ByteSize()
@@ -167,7 +167,7 @@ class _Stream:
             timer.cancel()
 
     async def _read_requests(self) -> None:
-        while (request := await self._call.read()) is not None:
+        while (request := await _read(self._call)) is not None:
             if request.HasField("options"):
                 raise InvalidRequest("only the first message of a stream may have options")
             self._silent_ms = 0
@@ -183,11 +183,6 @@ class _Stream:
     async def _apply(self, request: pb.SubscribeRequest) -> int:
         """Apply a request, and return how many of its parts had an effect."""
         session, count = self._session, 0
-        if len(request.acknowledgements) > PARTITIONS_MAX:
-            raise InvalidRequest(
-                f"a message can have at most {PARTITIONS_MAX:,} acknowledgements",
-                hint="send only the latest one of each partition",
-            )
         async for some in in_turns(request.acknowledgements, self._clock):
             count += sum(map(self._progress.acknowledge, some))
         count += request.recalled and session.window.recalled()
@@ -289,6 +284,17 @@ class _Stream:
         if topic.topic_id != self._session.topic_ids[name]:
             raise UnknownTopicId(f"topic {name!r} was deleted and created again", hint="subscribe again", topic=name)
         return topic
+
+
+async def _read(call: Call) -> pb.SubscribeRequest | None:
+    request = await call.read()
+    if request is not None and len(request.acknowledgements) > PARTITIONS_MAX:
+        del request  # as in `subscribe`
+        raise InvalidRequest(
+            f"a message can have at most {PARTITIONS_MAX:,} acknowledgements",
+            hint="send only the latest one of each partition",
+        )
+    return request
 
 
 def _silence() -> Disconnected:
