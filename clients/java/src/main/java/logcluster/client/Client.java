@@ -112,7 +112,8 @@ public final class Client implements AutoCloseable {
   }
 
   /**
-   * Closes this client's workers, subscriptions and producers, and then its connection.
+   * Closes this client's workers, subscriptions and producers, and then its connection. In a
+   * worker's handler, it returns without waiting.
    *
    * @throws LogClusterException the first of their failures, with the others suppressed
    */
@@ -122,6 +123,10 @@ public final class Client implements AutoCloseable {
       if (resource instanceof Worker<?> worker) {
         worker.stop();
       }
+    }
+    if (Worker.isInHandlerOf(this)) {
+      Threads.POOL.execute(this::close); // The handler's job still needs the connection.
+      return;
     }
     var failures = new ArrayDeque<RuntimeException>();
     for (var kind : CLOSING_ORDER) {

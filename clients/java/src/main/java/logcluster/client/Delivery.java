@@ -33,6 +33,7 @@ public abstract sealed class Delivery<T> permits Message, Job {
   private final int partition;
   private final Codec<T> codec;
   private volatile T value;
+  private TransactRequest.Builder transaction;
 
   Delivery(String topic, int partition, logcluster.v1.Record record, Codec<T> codec) {
     this.topic = topic;
@@ -140,17 +141,31 @@ public abstract sealed class Delivery<T> permits Message, Job {
   abstract boolean enlist(TransactRequest.Builder request);
 
   /** Receives the outcome of a transaction: ACKNOWLEDGED, FAILED or IN_DOUBT. */
-  abstract void conclude(State outcome);
+  abstract void conclude(TransactRequest.Builder request, State outcome);
 
-  final boolean enterTransaction() {
+  final boolean enter(TransactRequest.Builder request) {
     return switch (state) {
       case OPEN, FAILED -> {
         state = State.IN_TRANSACTION;
+        transaction = request;
         yield true;
       }
       case IN_DOUBT, RETURNED -> false;
       case ACKNOWLEDGED, IN_TRANSACTION -> throw misuse();
     };
+  }
+
+  /** Returns whether the outcome applies, as it does to an input that was not enlisted yet. */
+  final boolean leave(TransactRequest.Builder request) {
+    boolean applies = state == State.OPEN || isIn(request);
+    if (applies) {
+      transaction = null;
+    }
+    return applies;
+  }
+
+  final boolean isIn(TransactRequest.Builder request) {
+    return state == State.IN_TRANSACTION && transaction == request;
   }
 
   /** Returns whether the application can still decide what happens to the record. */

@@ -108,14 +108,14 @@ public final class Job<T> extends Delivery<T> {
             .setTopic(topic())
             .setReceipt(lease.getReceipt()));
     synchronized (lock) {
-      return enterTransaction();
+      return enter(request);
     }
   }
 
   @Override
-  void conclude(State outcome) {
+  void conclude(TransactRequest.Builder request, State outcome) {
     synchronized (lock) {
-      if (state == State.OPEN || state == State.IN_TRANSACTION) {
+      if (leave(request)) {
         state = outcome;
       }
       lock.notifyAll();

@@ -13,6 +13,9 @@ import logcluster.v1.TransactRequest;
 public final class Message<T> extends Delivery<T> {
   final Partition source;
 
+  /** The one before it in its batch and partition, until this one is acknowledged. */
+  Message<T> previous;
+
   private final Subscription<T> subscription;
   private final ByteString cursor;
 
@@ -40,12 +43,32 @@ public final class Message<T> extends Delivery<T> {
   @Override
   boolean enlist(TransactRequest.Builder request) {
     request.addAcknowledgements(acknowledgement());
-    return subscription.enlist(this);
+    return subscription.enlist(this, request);
   }
 
   @Override
-  void conclude(State outcome) {
-    subscription.conclude(this, outcome);
+  void conclude(TransactRequest.Builder request, State outcome) {
+    subscription.conclude(this, request, outcome);
+  }
+
+  /**
+   * Returns whether acknowledging this record would cover an earlier one whose transaction has
+   * failed.
+   *
+   * @param request the transaction that would acknowledge it
+   * @throws IllegalStateException if an earlier one is in another transaction, which may still fail
+   */
+  boolean wouldSkipFailure(TransactRequest.Builder request) {
+    boolean failed = false;
+    for (var earlier = previous;
+        earlier != null && !earlier.isIn(request);
+        earlier = earlier.previous) {
+      if (earlier.state == State.IN_TRANSACTION) {
+        throw earlier.misuse();
+      }
+      failed |= earlier.state == State.FAILED || earlier.state == State.IN_DOUBT;
+    }
+    return failed;
   }
 
   Acknowledgement acknowledgement() {

@@ -35,6 +35,7 @@ import logcluster.v1.Acknowledgement;
 import logcluster.v1.SubscribeOptions;
 import logcluster.v1.SubscribeRequest;
 import logcluster.v1.SubscribeResponse;
+import logcluster.v1.TransactRequest;
 
 /**
  * Reads topics, alone or as a member of a group, and reconnects for as long as it is open.
@@ -154,6 +155,7 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
   void acknowledge(Message<T> message) {
     synchronized (lock) {
       if (message.isUndecided()) {
+        requireNoTransactionThrough(message);
         acknowledgeThrough(message);
       } else if (message.state != State.ACKNOWLEDGED) {
         throw message.misuse();
@@ -161,24 +163,16 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     }
   }
 
-  boolean enlist(Message<T> message) {
+  boolean enlist(Message<T> message, TransactRequest.Builder request) {
     Client.require(hasGroup(), "an input of a transaction needs a subscription with a group");
     synchronized (lock) {
-      // Committing this record would also acknowledge an earlier one whose transaction has failed.
-      boolean overtakes =
-          mustRewind
-              && message.isUndecided()
-              && current.get(message.source).stream()
-                  .takeWhile(earlier -> earlier != message)
-                  .anyMatch(
-                      earlier -> earlier.state == State.FAILED || earlier.state == State.IN_DOUBT);
-      return !overtakes && message.enterTransaction();
+      return !message.wouldSkipFailure(request) && message.enter(request);
     }
   }
 
-  void conclude(Message<T> message, State outcome) {
+  void conclude(Message<T> message, TransactRequest.Builder request, State outcome) {
     synchronized (lock) {
-      if (message.state != State.OPEN && message.state != State.IN_TRANSACTION) {
+      if (!message.leave(request)) {
         return;
       }
       if (outcome == State.ACKNOWLEDGED) {
@@ -225,20 +219,16 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     var batch = new ArrayList<Message<T>>();
     while (batch.size() < maxRecords && !stream.buffer.isEmpty()) {
       var message = stream.buffer.remove();
-      current.computeIfAbsent(message.source, source -> new ArrayDeque<>()).add(message);
+      var taken = current.computeIfAbsent(message.source, source -> new ArrayDeque<>());
+      message.previous = taken.peekLast();
+      taken.add(message);
       batch.add(message);
     }
     return Collections.unmodifiableList(batch);
   }
 
   private void finishCurrent() {
-    for (var messages : current.values()) {
-      for (var message : messages) {
-        if (message.state == State.IN_TRANSACTION) {
-          throw message.misuse();
-        }
-      }
-    }
+    current.values().forEach(messages -> requireNoTransactionThrough(messages.getLast()));
     if (mustRewind) {
       returnCurrent();
       if (closing == null) {
@@ -246,6 +236,14 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
       }
     }
     List.copyOf(current.values()).forEach(messages -> acknowledgeThrough(messages.getLast()));
+  }
+
+  private void requireNoTransactionThrough(Message<T> last) {
+    for (var message = last; message != null; message = message.previous) {
+      if (message.state == State.IN_TRANSACTION) {
+        throw message.misuse();
+      }
+    }
   }
 
   private void returnCurrent() {
@@ -260,6 +258,7 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     while (last.state != State.ACKNOWLEDGED) {
       var message = messages.remove();
       message.state = State.ACKNOWLEDGED;
+      message.previous = null;
       stream.unreportedRecords++;
       stream.unreportedBytes += message.record.getSerializedSize();
     }

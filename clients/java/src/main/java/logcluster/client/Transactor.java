@@ -52,7 +52,7 @@ final class Transactor {
       throw e;
     } finally {
       for (var input : inputs) {
-        input.conclude(outcome);
+        input.conclude(request, outcome);
       }
     }
   }

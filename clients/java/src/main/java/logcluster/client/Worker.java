@@ -81,6 +81,11 @@ public final class Worker<T> implements AutoCloseable {
     }
   }
 
+  static boolean isInHandlerOf(Client client) {
+    var worker = HANDLING.get();
+    return worker != null && worker.client == client;
+  }
+
   void stop() {
     synchronized (lock) {
       stopping = true;

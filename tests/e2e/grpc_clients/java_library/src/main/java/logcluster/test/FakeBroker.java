@@ -1,0 +1,188 @@
+package logcluster.test;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static logcluster.v1.AuthenticationServiceGrpc.getWhoAmIMethod;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.google.protobuf.Any;
+import com.google.protobuf.ByteString;
+import com.google.rpc.ErrorInfo;
+import io.grpc.Grpc;
+import io.grpc.Metadata;
+import io.grpc.MethodDescriptor;
+import io.grpc.Server;
+import io.grpc.ServerCall;
+import io.grpc.ServerServiceDefinition;
+import io.grpc.Status;
+import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
+import io.grpc.protobuf.StatusProto;
+import java.net.InetSocketAddress;
+import java.net.SocketAddress;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Supplier;
+import logcluster.client.Client;
+import logcluster.client.LogClusterException;
+import logcluster.v1.MessagingServiceGrpc;
+import logcluster.v1.TransactOutcome;
+import logcluster.v1.TransactResponse;
+import logcluster.v1.WhoAmIResponse;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Timeout;
+
+/** The base of tests that play the broker: they take each call of the client, and answer it. */
+@Timeout(value = 60, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+abstract class FakeBroker {
+  final AtomicInteger tokensIssued = new AtomicInteger();
+  Client client;
+  String address;
+
+  private final Map<Object, BlockingQueue<Call<?, ?>>> calls = new HashMap<>();
+  private Server server;
+
+  static final class Call<Q, R> extends ServerCall.Listener<Q> {
+    final ServerCall<Q, R> rpc;
+    final String authorization;
+    final SocketAddress peer;
+    final BlockingQueue<Q> later = new LinkedBlockingQueue<>();
+    final CompletableFuture<Void> halfClosed = new CompletableFuture<>();
+    Q request;
+
+    Call(ServerCall<Q, R> rpc, Metadata headers) {
+      this.rpc = rpc;
+      authorization =
+          headers.get(Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER));
+      peer = rpc.getAttributes().get(Grpc.TRANSPORT_ATTR_REMOTE_ADDR);
+      rpc.sendHeaders(new Metadata());
+      rpc.request(Integer.MAX_VALUE);
+    }
+
+    @Override
+    public void onMessage(Q message) {
+      later.add(message);
+    }
+
+    @Override
+    public void onHalfClose() {
+      halfClosed.complete(null);
+    }
+
+    void reply(R response) {
+      rpc.sendMessage(response);
+      end(Status.OK);
+    }
+
+    void end(Status status) {
+      rpc.close(status, new Metadata());
+    }
+
+    void refuse(String name, boolean retriable) {
+      var info = ErrorInfo.newBuilder().setDomain("logcluster").setReason(name);
+      info.putMetadata("retriable", String.valueOf(retriable)).putMetadata("definite", "true");
+      var status = com.google.rpc.Status.newBuilder().setCode(Status.Code.UNAVAILABLE.value());
+      var error = StatusProto.toStatusException(status.addDetails(Any.pack(info.build())).build());
+      rpc.close(error.getStatus(), error.getTrailers());
+    }
+  }
+
+  @BeforeEach
+  void start() throws Exception {
+    var builder = NettyServerBuilder.forAddress(new InetSocketAddress("127.0.0.1", 0));
+    for (var descriptor :
+        List.of(
+            MessagingServiceGrpc.getServiceDescriptor(),
+            logcluster.v1.AuthenticationServiceGrpc.getServiceDescriptor())) {
+      var service = ServerServiceDefinition.builder(descriptor);
+      descriptor.getMethods().forEach(method -> serve(service, method));
+      builder.addService(service.build());
+    }
+    server = builder.build().start();
+    address = "127.0.0.1:" + server.getPort();
+    client =
+        connect(Client.builder(address).token(() -> "token-" + tokensIssued.incrementAndGet()));
+  }
+
+  @AfterEach
+  void stop() {
+    server.shutdownNow();
+    background(client::close);
+  }
+
+  private <Q, R> void serve(
+      ServerServiceDefinition.Builder service, MethodDescriptor<Q, R> method) {
+    calls.put(method, new LinkedBlockingQueue<>());
+    service.addMethod(
+        method,
+        (rpc, headers) -> {
+          var call = new Call<>(rpc, headers);
+          calls.get(method).add(call);
+          return call;
+        });
+  }
+
+  Client connect(Client.Builder builder) throws Exception {
+    var connecting = async(builder::connect);
+    // The first attempt can time out while the JVM loads classes.
+    while (!connecting.isDone()) {
+      @SuppressWarnings("unchecked")
+      var call = (Call<?, WhoAmIResponse>) calls.get(getWhoAmIMethod()).poll(5, MILLISECONDS);
+      if (call != null) {
+        call.reply(WhoAmIResponse.getDefaultInstance());
+      }
+    }
+    return connecting.get();
+  }
+
+  @SuppressWarnings("unchecked")
+  <Q, R> Call<Q, R> take(MethodDescriptor<Q, R> method) throws InterruptedException {
+    var call = (Call<Q, R>) calls.get(method).take();
+    call.request = call.later.take();
+    return call;
+  }
+
+  boolean wasCalled(MethodDescriptor<?, ?> method) {
+    return !calls.get(method).isEmpty();
+  }
+
+  static <T> CompletableFuture<T> async(Supplier<T> task) {
+    return CompletableFuture.supplyAsync(task, runnable -> new Thread(runnable).start());
+  }
+
+  static CompletableFuture<Void> background(Runnable task) {
+    return CompletableFuture.runAsync(task, runnable -> new Thread(runnable).start());
+  }
+
+  static LogClusterException errorOf(Future<?> future) {
+    return assertInstanceOf(
+        LogClusterException.class, assertThrows(ExecutionException.class, future::get).getCause());
+  }
+
+  static void assertWaiting(Future<?> future) {
+    assertThrows(TimeoutException.class, () -> future.get(150, MILLISECONDS));
+  }
+
+  static ByteString bytes(String text) {
+    return ByteString.copyFromUtf8(text);
+  }
+
+  static logcluster.v1.Record record(long offset) {
+    return logcluster.v1.Record.newBuilder().setOffset(offset).setValue(bytes("value")).build();
+  }
+
+  static TransactResponse outcome(String name) {
+    return TransactResponse.newBuilder()
+        .setToken(bytes(name))
+        .setOutcome(TransactOutcome.valueOf("TRANSACT_OUTCOME_" + name))
+        .build();
+  }
+}
