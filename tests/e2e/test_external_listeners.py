@@ -24,6 +24,7 @@ from kafka.protocol.producer import ProduceRequest
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from support.cluster.certificate_files import Files
 from support.cluster.nat import BROKERS, EXTERNAL_HOST, HOST, NatCluster, nat_cluster
+from support.cluster.one_address import work_through
 
 import logcluster
 from chaos.releases import for_release, take_release, why_no_release
@@ -324,3 +325,12 @@ async def test_addresses_take_effect_when_an_upgrade_raises_the_level_and_old_cl
                 timeout=120,
             )
     assert old.stdout.split() == [str(release / "logcluster" / "__init__.py"), EXTERNAL_HOST], old.stderr
+
+
+async def test_messaging_needs_no_external_address_for_each_broker(tmp_path: Path) -> None:
+    settings = {"external": {"open_without_host": True, "allow_anonymous": True}}
+    async with nat_cluster(tmp_path, settings, host="") as cluster:
+        await wait_exposed(cluster, set())
+        async with logcluster.connect(cluster.internal) as client:
+            await client.admin.create_topic("orders", partitions=3)
+        assert await work_through(cluster.bootstrap, "orders", 3) == [0, 1, 2]

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.kubelet.deployment import Deployment, deployment
 from support.kubelet.one_node import ADDRESS, LOAD_BALANCER_PREFIX, OneNode, until
-from support.kubelet.traffic import Access, Traffic, create_topic
+from support.kubelet.traffic import PARTITIONS, Access, Traffic, create_topic
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(1_200)]
 
@@ -63,3 +64,15 @@ def test_one_node_port_leads_clients_to_all_brokers(node: OneNode, tmp_path: Pat
             "kafka": [f"{ADDRESS}:{port + 3}" for port in ports],
         }
         check_clients(cluster, Access.inside(cluster).outside(ADDRESS, 31000, 31003), expected)
+
+
+def test_one_service_is_enough_for_the_messaging_service(node: OneNode, tmp_path: Path) -> None:
+    with deployment(node, "single-service", tmp_path) as cluster:
+        cluster.create_namespace()
+        cluster.issue_certificate(*cluster.stable_names(), ADDRESS)
+        cluster.helm_upgrade(external={"type": "NodePort", "nodePort": 31100, "singleService": True})
+        create_topic(cluster)
+        inside = Access.inside(cluster)
+        outside = inside.outside(ADDRESS, 31100, 0)
+        assert inside.ask("messaging") == outside.ask("messaging") == list(range(PARTITIONS))
+        assert "Auth" in replace(outside, user="").ask("messaging")

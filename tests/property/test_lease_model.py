@@ -10,8 +10,11 @@ import pytest
 
 from logcluster.broker.queues.truncation import cut_to
 from logcluster.core.queues import lease_runs
+from logcluster.core.queues.attempts import attempt_of
+from logcluster.core.queues.deliveries import Settlement
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.queues import QueuePolicy, StoredQueue
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.wire.queue_records import (
     history_from_message,
     history_to_message,
@@ -21,6 +24,7 @@ from logcluster.wire.queue_records import (
 
 RECORD_COUNT = 60
 WALL_MS = 1_000_000
+TRANSACTION = TransactionIdentity("t", 1, 0)
 
 
 class Partition:
@@ -133,6 +137,106 @@ def test_stored_leases_hide_records_and_keep_their_order(monkeypatch, seed, orde
     assert not hidden
     assert (partition.records, partition.progress.leases) == ({}, b"")
     assert not partition.core.leases._attempts
+
+
+class Workers:
+    """Random calls of workers, and what their results must be."""
+
+    def __init__(self, draw, **options):
+        self.draw, self.keys = draw, [draw.choice([None, 1, 2, 3]) for _ in range(RECORD_COUNT)]
+        self.partition = Partition(self.keys, retry_backoff_ms=0, **options)
+        self.counts = dict.fromkeys(range(RECORD_COUNT), 0)
+        self.deadlines, self.accepted, self.receipts = {}, set(), []
+
+    def is_held(self, offset):
+        return offset in self.accepted or self.deadlines.get(offset, 0) > self.partition.now_ms
+
+    def choose(self):
+        offset, count = self.draw.choice(self.receipts[-8:])
+        return offset, count, self.counts.get(offset) == count and self.is_held(offset)
+
+    def receive(self, core, times):
+        leases = core.lease(3, 1_000, attempt_of(str(self.draw.random()), is_worker=True), *times, call_id=b"c")
+        for offset, count, _ in leases:
+            assert (self.is_held(offset), count) == (False, self.counts[offset] + 1)
+            if self.partition.order == "key" and (key := self.keys[offset]):
+                assert offset == min(other for other in self.counts if self.keys[other] == key)
+            self.counts[offset], self.deadlines[offset] = count, times[0] + 1_000
+            self.receipts.append((offset, count))
+        return [lease[:2] for lease in leases]
+
+    def settle(self, core, times):
+        (offset, count, is_current), kind = self.choose(), self.draw.choice(["accept", "release", "renew"])
+        outcome = core.lease_settlements.apply(Settlement((offset,), count, kind), *times)
+        if is_current:
+            assert (outcome == "done") == (kind == "renew" or offset not in self.accepted)
+            if outcome == "done":
+                self.deadlines[offset] = times[0] + 1_000 if kind == "renew" else 0
+        if (kind, outcome) == ("accept", "done"):
+            assert not self.is_held(offset)
+            del self.counts[offset]
+
+    def accept(self, core, _times):
+        offset, count, is_current = self.choose()
+        assert core.transactions.accept_leases([(offset, count)], TRANSACTION) == is_current
+        if is_current:
+            self.accepted.add(offset)
+
+    def interfere(self, core, times):
+        for offset in self.accepted:
+            count = self.counts[offset]
+            core.leases.drop([offset])
+            core.leases.give_back([(offset, count, 0)])
+            assert core.leases.release(offset, count) == "expired"
+            assert core.settle("session", Settlement((offset,), count - 1, "accept"), *times)
+            assert core.describe_record(offset)[:2] == ("in_flight", count)
+
+    def end(self, core, times):
+        core.end_transaction(TRANSACTION, outcome := self.draw.choice(["commit", "abort"]), *times)
+        for offset in self.accepted if outcome == "commit" else ():
+            del self.counts[offset]
+        self.accepted.clear()
+
+    def fail_over(self, _core, _times):
+        self.partition.load()
+
+    def step(self, action, pause_ms):
+        partition = self.partition
+        partition.now_ms += pause_ms
+        partition.core.expire(*partition.times)
+        partition.write()
+        assert partition.core.describe().in_flight_count == sum(map(self.is_held, self.counts))
+        result = action(partition.core, partition.times)
+        partition.write()
+        partition.core.check()
+        return result
+
+
+@pytest.mark.parametrize("redelivery", ["plain", "backoff"])
+@pytest.mark.parametrize("order", ["none", "key"])
+@pytest.mark.parametrize("seed", range(4))
+def test_workers_and_transactions_finish_every_record_once(seed, order, redelivery):
+    model = Workers(draw := random.Random(seed), order=order, redelivery=redelivery)
+    actions = [model.receive, model.settle, model.accept] * 2 + [model.end, model.fail_over, model.interfere]
+    for action in (model.receive, *draw.choices(actions, k=200), model.end):
+        model.step(action, draw.choice([0, 10, 300]))
+    core = model.partition.core
+    while deliveries := model.step(model.receive, 1_000):
+        core.leases.delete(deliveries, "never")
+        for offset, _ in deliveries:
+            del model.counts[offset]
+    assert not (model.counts or model.partition.records or core.leases._attempts or core.leases._calls)
+
+
+@pytest.mark.parametrize(("is_worker", "sizes"), [(True, [3, 3, 1]), (False, [3, 3, 3])])
+def test_records_whose_workers_were_lost_twice_are_leased_alone(is_worker, sizes):
+    partition = Partition([None] * 3, retry_backoff_ms=0)
+    for number, size in enumerate(sizes):
+        assert len(partition.core.lease(3, 0, attempt_of(str(number), is_worker=is_worker), *partition.times)) == size
+        partition.write()
+        partition.load()
+        partition.core.expire(*partition.times)
+        partition.write()
 
 
 def test_a_short_lease_writes_no_tracked_record():

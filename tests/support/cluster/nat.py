@@ -68,7 +68,8 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 class NatCluster:
     """Three brokers. No forwarded gRPC port has its lane port next to it, as with node ports."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, host: str = EXTERNAL_HOST) -> None:
+        self._host = host
         blocks = free_ports(10, random.Random())
         self.processes = NodeProcesses(plan_nodes(directory, blocks[:3]), dies_with_parent=True)
         self.bound = [_scattered(block) for block in blocks[3:6]]
@@ -87,7 +88,7 @@ class NatCluster:
         self.secret_file = str(self.processes.plan(0).secret_path)
 
     def spawn(self, broker: int, *, is_exposed: bool = True) -> None:
-        overrides = [f"external.host={EXTERNAL_HOST}", f"external.amqp_port={self.amqp_ports[broker]}"]
+        overrides = [f'external.host="{self._host}"', f"external.amqp_port={self.amqp_ports[broker]}"]
         overrides += [f"external.mqtt_port={self.mqtt_ports[broker]}", f"external.sqs_port={self.sqs_ports[broker]}"]
         for kind in KINDS:
             overrides.append(f"external.{kind}_port={self.bound[broker][kind]}")
@@ -113,8 +114,10 @@ def _scattered(block: NodePorts) -> dict[str, int]:
 
 
 @asynccontextmanager
-async def nat_cluster(directory: Path, settings: Settings, *, is_exposed: bool = True) -> AsyncIterator[NatCluster]:
-    cluster = NatCluster(directory)
+async def nat_cluster(
+    directory: Path, settings: Settings, *, is_exposed: bool = True, host: str = EXTERNAL_HOST
+) -> AsyncIterator[NatCluster]:
+    cluster = NatCluster(directory, host)
     few_partitions = {section: {"partitions": 3} for section in ("groups", "transactions", "queues", "schedules")}
     cluster.processes.write_configs(cluster_id="nat", settings={**few_partitions, **settings})
     try:

@@ -15,12 +15,14 @@ from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import confluent_kafka
 
 import logcluster
 from logcluster.model.errors import BrokerNotAvailable
+from support.cluster.one_address import work_through
 
 INTERVAL_S = 0.1
 TIMEOUT_MS = 300_000
@@ -147,7 +149,24 @@ async def addresses(options: dict[str, Any]) -> Any:
     return found
 
 
+def messaging(options: dict[str, Any]) -> Any:
+    """The result of `work_through`, or the name of its error."""
+    ca, password = Path(options["ca_file"]).read_bytes(), Path(options["password_file"]).read_text(encoding="utf-8")
+    login = options["user"] and f"{options['user']}:{password}"
+    work = work_through(options["bootstrap"], options["topic"], options["partitions"], ca=ca, login=login)
+    try:
+        return asyncio.run(work)
+    except logcluster.LogClusterError as error:
+        return type(error).__name__
+
+
 if __name__ == "__main__":
-    actions = {"native": write_native, "kafka": write_kafka, "read": read, "addresses": addresses}
+    actions = {
+        "native": write_native,
+        "kafka": write_kafka,
+        "read": read,
+        "addresses": addresses,
+        "messaging": messaging,
+    }
     result = actions[sys.argv[1]](json.loads(sys.argv[2]))
     print(json.dumps(asyncio.run(result) if asyncio.iscoroutine(result) else result))
