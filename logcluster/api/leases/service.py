@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
-from logcluster.broker.leases.ports import LeasedRecord
-from logcluster.broker.requests.leases import LeaseRequests
+from logcluster.broker.requests.leases import LeasedRecords, LeaseRequests
 from logcluster.broker.requests.partitions import in_turns
 from logcluster.model.queues import LeaseOutcome
 from logcluster.rpc.callers import caller_of
@@ -66,7 +65,7 @@ class LeaseServicer(leases_pb2_grpc.LeaseServiceServicer):
         )
 
 
-async def add_leases(add: Callable[..., pb.RecordLease], records: Sequence[LeasedRecord], turns: LoopBudget) -> None:
+async def add_leases(add: Callable[..., pb.RecordLease], records: LeasedRecords, turns: LoopBudget) -> None:
     """Encode leased records, given the `add` method of a response's field."""
     async for leased in in_turns(records, turns):
         record = record_message(leased.key, leased.value, leased.headers)

@@ -40,6 +40,7 @@ WORK_SIZE_BYTES_MAX: Final = 4 * MIB
 _RESPONSE_MS: Final = 500
 """A wait ends this long before the caller's deadline, so that it gets an empty response instead of a timeout."""
 
+LeasedRecords = list[LeasedRecord]
 TimeRemaining = Callable[[], float | None]
 """Returns the seconds until the caller gives up, or None if it has no deadline."""
 
@@ -66,7 +67,7 @@ class LeaseRequests:
 
     async def receive(
         self, caller: Caller, request: pb.ReceiveLeasesRequest, time_remaining_s: TimeRemaining
-    ) -> list[LeasedRecord]:
+    ) -> LeasedRecords:
         """Lease records, which count against `consumer_byte_rate`. Cancellation: records may be leased."""
         queue = self._queue(caller, request.group, request.topic)
         _check_receive(request)
@@ -82,7 +83,7 @@ class LeaseRequests:
 
     async def receive_work(
         self, caller: Caller, request: messaging_pb2.ReceiveRequest, time_remaining_s: TimeRemaining
-    ) -> tuple[list[LeasedRecord], int]:
+    ) -> tuple[LeasedRecords, int]:
         """Lease records to a worker, and also return the leases' duration. Cancellation: they are given back."""
         queue = self._queue(caller, request.group, request.topic)
         _check_receive(request)
@@ -96,7 +97,7 @@ class LeaseRequests:
         )
         return await self._hand_over(caller, queue, records), lease_ms
 
-    async def _hand_over(self, caller: Caller, queue: LeasedQueue, records: list[LeasedRecord]) -> list[LeasedRecord]:
+    async def _hand_over(self, caller: Caller, queue: LeasedQueue, records: LeasedRecords) -> LeasedRecords:
         if not records:
             return records
         try:

@@ -264,7 +264,8 @@ async def test_a_call_stops_waiting_for_a_leader_that_is_fenced(scene):
     await scene.world.sleep_ms(1_000)
     settling = scene.start(scene.settle("acknowledge", lease))
     await scene.wait(lambda: scene.leader() not in (old, None))
-    await scene.wait(settling.done, timeout_ms=1_000)
+    await scene.world.sleep_ms(1_000)
+    assert settling.done()
     assert settling.result() == "done"
 
 
