@@ -12,6 +12,7 @@ from chaos.foreign.driver import Call, run_driver
 from chaos.foreign.libraries import LIBRARIES
 from chaos.workloads.balancer import LoadBalancer
 from chaos.workloads.worker import Options, Worker
+from logcluster.client.client import Client
 from logcluster.model.ids import Endpoint
 from logcluster.workloads.records import OutgoingRecord
 
@@ -30,15 +31,16 @@ class LibraryOptions(Options, frozen=True, kw_only=True):
 class LibraryWorker(Worker):
     """Uses one client of a library for the whole run."""
 
-    async def run(self) -> None:
+    async def work(self, client: Client) -> None:
+        await client.close()  # only the library connects to the brokers
         (program,), who = self._common.programs(), self.identity
         addresses = [(each.host, each.port) for each in map(Endpoint.parse, self._bootstrap.split(","))]
         self.rng.shuffle(addresses)
         security = {"ca_file": who.ca_file, "user": who.user, "password": who.password()} if who.user else {}
         async with LoadBalancer(addresses) as balancer, run_driver(program.make()) as driver:
-            client = driver.start("connect", address=balancer.endpoint, **security)
-            await client.result()
-            await self.use(client)
+            library = driver.start("connect", address=balancer.endpoint, **security)
+            await library.result()
+            await self.use(library)
 
     async def use(self, client: Call) -> None:
         """Work until told to stop."""

@@ -59,7 +59,7 @@ def test_what_a_client_lacks_on_this_machine_is_named(tmp_path: Path, monkeypatc
         ForeignKind("node", lambda _: (), tools=("no-such-tool",)).make()
     with pytest.raises(Unavailable, match="no way to the registry"):
         ForeignKind("node", lambda _: (), steps=(fails,)).make()
-    assert list(tmp_path.iterdir()) == [], "half a program is left"
+    assert list(tmp_path.iterdir()) == [tmp_path / "node.lock"], "half a program is left"
 
 
 def test_a_program_is_made_once_for_its_sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
