@@ -66,6 +66,7 @@ nav:
       - changelog.md
   - Develop:
       - client.md
+      - languages.md
       - groups.md
       - queues.md
       - transactions.md
@@ -132,8 +133,9 @@ nav:
           - reference/python/testing.md
           - reference/python/tracing.md
           - reference/python/worker.md
-      - reference/java.md
       - reference/go.md
+      - reference/typescript.md
+      - reference/java.md
       - reference/grpc.md
       - reference/kafka-compatibility.md
       - reference/amqp-compatibility.md

@@ -27,6 +27,7 @@ PAGES = {
     "docs/kafka.md": "shared",
     "docs/installation.md": "own",
     "docs/kubernetes.md": "../kubelet/test_pods_guide.py",
+    "docs/languages.md": "shared",
     "docs/mqtt.md": "fresh",
     "docs/kustomize.md": "own",
     "docs/monitoring.md": "test_deployment_guide.py",
