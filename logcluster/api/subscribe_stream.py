@@ -19,6 +19,7 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
 SERVICE: Final = pb.DESCRIPTOR.services_by_name["MessagingService"].full_name
 REQUEST_BYTES_MAX: Final = 4 * MIB
+CANCELLATION_WAIT_MS: Final = 5_000
 _parse: Final = cast(Deserializer, parsed_in_steps(pb.SubscribeRequest.FromString))
 
 
@@ -37,7 +38,7 @@ class _Call:
 
     def __init__(self, backend: Backend, streams: GrpcStreams | None, context: Any) -> None:
         self.caller = caller_of(context)
-        self.write = context.write
+        self._clock = backend.clock
         self._context = context
         self._turns = backend.turns
         self._stream = None if streams is None else streams.open(context)
@@ -57,6 +58,14 @@ class _Call:
         return cast(
             pb.SubscribeRequest, await parse_rest(request, self._turns) if type(request) is UNPARSED else request
         )
+
+    async def write(self, response: bytes) -> None:
+        try:
+            await self._context.write(response)
+        except grpc.aio.InternalError:
+            # The client has gone. grpc.aio would log this error unless it has cancelled the call, which it does next.
+            await self._clock.sleep_ms(CANCELLATION_WAIT_MS)
+            raise
 
     async def verify(self) -> None:
         if self._stream is not None:

@@ -16,7 +16,7 @@ from logcluster.broker.requests.fetch import STRICT_RECORD_BYTES_MAX
 from logcluster.client.retry import is_transient
 from logcluster.core.messaging.window import Track
 from logcluster.messaging.subscribing.leaders import UNREACHABLE_MS, Leaders
-from logcluster.messaging.subscribing.session import Session
+from logcluster.messaging.subscribing.session import Session, check_memory
 from logcluster.model.errors import LogClusterError, MessageTooLarge, OffsetOutOfRange
 from logcluster.model.limits import KIB, MIB
 from logcluster.record.expiry import is_expired, may_expire
@@ -134,7 +134,7 @@ class Reader:
             if (needed := self._large.get(track, 0)) > size_bytes:
                 if not pool.fits(user, needed) and needed > pool.overdraft_bytes(user):
                     if now_ms - since_ms >= FAILING_MS_MAX:
-                        pool.check(user, needed)
+                        check_memory(pool, user, needed)
                     self._postpone(track)
                     continue
                 size_bytes = needed

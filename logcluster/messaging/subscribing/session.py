@@ -10,14 +10,17 @@ from typing import Final
 from logcluster.client.group.membership import MemberOptions, Membership
 from logcluster.core.messaging.window import Track, Window
 from logcluster.core.metadata.image import TopicImage
+from logcluster.core.rights.pools import Pool
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.cursors import Cursor
 from logcluster.messaging.subscribing.options import UNACKNOWLEDGED_DEFAULT
 from logcluster.model.caller import Caller
+from logcluster.model.errors import LimitExceeded, Overloaded
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 from logcluster.runtime.wakeups import Signal
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
+RETRY_AFTER_MS: Final = 1_000
 ID_PREFIX: Final = "subscribe-"
 """Of member IDs and pass IDs."""
 
@@ -94,9 +97,9 @@ class Session:
         return pool.fits(self.caller.principal, size_bytes + pool.share_bytes // 4)
 
     def admit(self, size_bytes: int) -> None:
-        """Count lasting memory, or raise `LimitExceeded`. A user who holds little may use the pool's reserve."""
+        """Count lasting memory, or raise `Overloaded`. A user who holds little may use the pool's reserve."""
         pool, user = self.backend.pool, self.caller.principal
-        pool.check(user, size_bytes + min(pool.held_by(user), pool.share_bytes // 4))
+        check_memory(pool, user, size_bytes + min(pool.held_by(user), pool.share_bytes // 4))
         self.charge(size_bytes)
 
     def send(self, response: pb.SubscribeResponse) -> None:
@@ -120,6 +123,14 @@ class Session:
                 self.writable.notify()
             else:
                 await self._queued.wait()
+
+
+def check_memory(pool: Pool, user: str, size_bytes: int) -> None:
+    """Like `Pool.check`, but retriable: a burst of large records must not end a reconnecting subscriber for good."""
+    try:
+        pool.check(user, size_bytes)
+    except LimitExceeded as error:
+        raise Overloaded(error.message, hint=error.hint, limit=pool.limit, retry_after_ms=RETRY_AFTER_MS) from None
 
 
 async def pause(event: asyncio.Event, timeout_ms: int) -> None:

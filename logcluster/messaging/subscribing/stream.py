@@ -15,7 +15,7 @@ from logcluster.messaging.subscribing.member import Member
 from logcluster.messaging.subscribing.options import PARTITIONS_MAX, checked_topics
 from logcluster.messaging.subscribing.progress import MEMBERSHIP_ERRORS, Progress
 from logcluster.messaging.subscribing.reader import FAILING_MS_MAX, Reader
-from logcluster.messaging.subscribing.session import Session, pause
+from logcluster.messaging.subscribing.session import Session, check_memory, pause
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     Disconnected,
@@ -35,7 +35,10 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
 STREAM_BYTES: Final = 32 * KIB
 TOPIC_BYTES: Final = KIB
-TICK_MS: Final = 500
+TICK_MS: Final = 400
+"""Every second tick sends a keepalive."""
+TICK_SLOT_MS: Final = 50
+"""The ticks of all streams are rounded to this, so that they share turns of the event loop."""
 SILENCE_MS: Final = 30_000
 COMMIT_INTERVAL_MS: Final = 100
 START_WAIT_MS: Final = 2_000
@@ -72,7 +75,7 @@ async def subscribe(backend: Backend, call: Call, log_limit: KeyedLogRateLimit) 
         raise _silence() from None
     account, size_bytes = backend.pool.account(), first.ByteSize()
     try:
-        account.check(call.caller.principal, size_bytes)
+        check_memory(backend.pool, call.caller.principal, size_bytes)
         account.add(call.caller.principal, size_bytes)
         topics = await checked_topics(backend, call.caller, first.options)
         stream = _Stream(Session(backend, call.caller, first.options, topics, log_limit), call)
@@ -101,7 +104,7 @@ class _Stream:
         self._leaderless: Track | None = None
         self._silent_ms = self._leaderless_ms = 0
         """Counted in ticks, so that a pause of this process does not count."""
-        self._is_closing = False
+        self._is_closing = self._is_keepalive_due = False
         self._ended = asyncio.Event()
         self._error: BaseException | None = None
 
@@ -237,7 +240,7 @@ class _Stream:
             self._backend.admit(self._session.caller)
             self._route()
             if self._clock.monotonic_ms() >= tick_ms:
-                tick_ms = self._clock.monotonic_ms() + TICK_MS
+                tick_ms = self._clock.monotonic_ms() // TICK_SLOT_MS * TICK_SLOT_MS + TICK_MS
                 await self._tick()
 
     async def _tick(self) -> None:
@@ -252,7 +255,8 @@ class _Stream:
         if (track := self._leaderless) is not None and self._leaderless_ms >= FAILING_MS_MAX:
             self._backend.check_current()
             raise LeaderNotAvailable(f"{track.topic}-{track.partition} has no leader")
-        if session.is_accepted and not session.unsent:
+        self._is_keepalive_due = not self._is_keepalive_due
+        if self._is_keepalive_due and session.is_accepted and not session.unsent:
             session.send(pb.SubscribeResponse())
 
     def _route(self) -> None:

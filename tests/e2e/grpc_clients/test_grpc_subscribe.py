@@ -15,6 +15,7 @@ from logcluster.wire.gen.logcluster.v1.messaging_pb2_grpc import MessagingServic
 from logcluster.wire.status import error_from_rpc
 
 pytestmark = [pytest.mark.small, pytest.mark.cluster]
+FIXED_WINDOW = [("grpc.http2.bdp_probe", 0)]
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +26,7 @@ def broker():
 
 @asynccontextmanager
 async def subscribed(broker, topic, *acknowledgements, metadata=(), **options):
-    async with grpc.aio.insecure_channel(broker.bootstrap) as channel:
+    async with grpc.aio.insecure_channel(broker.bootstrap, options=FIXED_WINDOW) as channel:
         call = MessagingServiceStub(channel).Subscribe(metadata=metadata, timeout=30)
         await call.write(pb.SubscribeRequest(options={"topics": [topic], **options}, acknowledgements=acknowledgements))
         yield call
@@ -63,8 +64,10 @@ async def test_a_broken_stream_is_taken_over_and_a_half_close_commits_and_leaves
             assert await error_of(call) is None
         assert (await client.admin.groups.offsets("g"))["t", 0].offset == 2
         assert "replaced" in [event.kind for event in await client.admin.groups.events("g")]
-        async with subscribed(broker, "t") as call:
-            await next_record(call)
+        for _ in range(3):
+            async with subscribed(broker, "t") as call:
+                await next_record(call)
+                await asyncio.sleep(0.2)  # until the broker's write is blocked
         await asyncio.sleep(0.2)
         assert "Traceback" not in str(broker.logs(0))
 

@@ -98,7 +98,7 @@ async def drain(subscription, timeout_ms=1_000):
 async def received(call):
     """Return the acknowledgements for what a raw stream receives until it is idle."""
     found, idle_count = [], 0
-    while idle_count < 3:
+    while idle_count < 2:
         parts = (await call.read()).partitions
         idle_count += not parts
         for part in parts:
@@ -445,7 +445,7 @@ async def test_stalled_streams_are_bounded_and_neither_starve_others_nor_keep_th
     assert scene.pool.used_bytes < 1.5 * MIB
     assert await drain(await scene.subscribe()) == span(0, 30)
     stalled += [await scene.raw(latest=True) for _ in range(20)]
-    assert isinstance(await error_of(stalled[-1]), errors.LimitExceeded)
+    assert isinstance(await error_of(stalled[-1]), errors.Overloaded)
     assert await drain(await scene.subscribe(await scene.client(user="bob"))) == span(0, 30)
     await scene.sleep_ms(SILENCE_MS)
     assert "left" in await scene.events()
