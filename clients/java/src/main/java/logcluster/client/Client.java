@@ -10,6 +10,7 @@ import io.grpc.TlsChannelCredentials;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.URI;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayDeque;
@@ -283,6 +284,9 @@ public final class Client implements AutoCloseable {
           credentials.trustManager(authority.toFile());
         }
         if (certificate != null) {
+          require(
+              Files.readString(privateKey).contains("-BEGIN PRIVATE KEY-"),
+              "the key must be in PKCS #8; run: openssl pkcs8 -topk8 -nocrypt -in " + privateKey);
           credentials.keyManager(certificate.toFile(), privateKey.toFile());
         }
       } catch (IOException e) {

@@ -119,7 +119,8 @@ enum Failure {
           case TLS ->
               "Check that the cluster uses TLS, and check the certificates and the host name.";
           case UNREACHABLE, DISCONNECTED, TIMED_OUT ->
-              "Check that this is the gRPC port of a running broker, and whether it requires TLS.";
+              "Check that this is the gRPC port of a running broker, and whether it requires TLS or"
+                  + " a client certificate.";
           default -> "";
         };
     var facts = Map.of("status", status.getCode().name(), "address", address);

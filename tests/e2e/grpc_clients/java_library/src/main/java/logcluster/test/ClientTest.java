@@ -10,12 +10,15 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.grpc.Status;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
 import logcluster.client.Client;
 import logcluster.client.Codec;
 import logcluster.v1.TransactRequest;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 class ClientTest extends FakeBroker {
   record Event(long id, Instant at) {}
@@ -33,6 +36,14 @@ class ClientTest extends FakeBroker {
     // This is the fake broker too, in a notation that the client does not know.
     var builder = Client.builder(address, address.replace("127.0.0.1", "[::ffff:127.0.0.1]"));
     assertThrows(IllegalArgumentException.class, builder.user("ada", "secret")::connect);
+  }
+
+  @Test
+  void aKeyInAnotherFormatIsExplained(@TempDir Path directory) throws Exception {
+    var key = Files.writeString(directory.resolve("key"), "BEGIN EC PRIVATE KEY");
+    var builder = Client.builder(address).clientCertificate(key, key);
+    var error = assertThrows(IllegalArgumentException.class, builder::connect);
+    assertTrue(error.getMessage().contains("openssl pkcs8"));
   }
 
   @Test
