@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
+from logcluster.broker.coordinators.schedules.host import NamedPartition
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.peers import RetryPolicy
 from logcluster.broker.requests.access import Operation
@@ -139,7 +140,9 @@ class Sending:
         )
 
         async def locate() -> CoordinatorAddress:
-            (found,) = await self._schedules.locate([partition])
+            (found,) = await self._schedules.locate(
+                [NamedPartition(sent.topic, partition.partition, partition.topic_id)]
+            )
             if isinstance(found, LogClusterError):
                 raise found
             return found

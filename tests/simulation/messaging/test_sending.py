@@ -51,8 +51,8 @@ async def send(client, token, records, **fields):
     return await client.call("Send", pb.SendRequest(topic="t", token=token, records=records, **fields))
 
 
-def leader_of(teams):
-    return teams.image().topic_by_name("t").partitions[0].leader_id
+def leader_of(teams, seen_by=0):
+    return teams.image(seen_by).topic_by_name("t").partitions[0].leader_id
 
 
 @with_topic(5, partitioner="crc32", compression_type="gzip")
@@ -168,8 +168,11 @@ async def test_one_call_outlasts_a_leader_that_hangs(teams, via):
     client = via[leader - 1]
     token = (await send(client, await open_token(client), numbered(1))).token
     teams.nodes[leader].process.pause()
-    response = await client.stub.Send(pb.SendRequest(topic="t", token=token, records=numbered(1)), timeout=8)
-    assert response.offsets == [1]
+    call = client.stub.Send(pb.SendRequest(topic="t", token=token, records=numbered(1)), timeout=8)
+    await teams.wait(lambda: leader_of(teams, client.broker_id) not in (leader, None))
+    elected_ms = teams.world.now_ms
+    assert (await call).offsets == [1]
+    assert teams.world.now_ms - elected_ms < 200
     teams.nodes[leader].process.resume()
 
 
