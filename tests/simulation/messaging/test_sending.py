@@ -171,6 +171,7 @@ async def test_one_call_outlasts_a_leader_that_hangs(teams, via):
     call = client.stub.Send(pb.SendRequest(topic="t", token=token, records=numbered(1)), timeout=8)
     await teams.wait(lambda: leader_of(teams, client.broker_id) not in (leader, None))
     elected_ms = teams.world.now_ms
+    assert await call.code() is grpc.StatusCode.OK
     assert (await call).offsets == [1]
     assert teams.world.now_ms - elected_ms < 200
     teams.nodes[leader].process.resume()
