@@ -166,6 +166,9 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "CountUnfinished": Operation.ACT_AS_NODE,
         "PurgeUnfinished": Operation.ACT_AS_NODE,
         "AppendUnique": Operation.ACT_AS_NODE,
+        "ApplyActions": Operation.ACT_AS_NODE,
+        "AcceptLeases": Operation.ACT_AS_NODE,
+        "AbandonLeases": Operation.ACT_AS_NODE,
     },
     "logcluster.internal.v1.MqttShardService": {
         "AttachMqttListener": Operation.ACT_AS_NODE,

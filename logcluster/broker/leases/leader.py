@@ -11,7 +11,6 @@ from logcluster.broker.queues.bodies import Reservation, response_size_bytes
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.window import Portion
-from logcluster.core.queues.attempts import is_worker_attempt
 from logcluster.core.queues.deliveries import Settlement
 from logcluster.core.queues.leases import Lease
 from logcluster.core.queues.queue_partition import QueuePartitionState
@@ -266,7 +265,7 @@ def _settlement(action: messaging_pb2.ReceiptAction, offset: int, delivery_count
 
 
 def _give_back(core: QueuePartitionState, request: pb.StartLeasesRequest, unsent: Sequence[Lease]) -> None:
-    if is_worker_attempt(request.attempt):
+    if request.call_id or request.is_search:
         core.leases.abandon(request.attempt, request.call_id, unsent)
     else:
         core.leases.give_back(unsent)
