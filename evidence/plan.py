@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import math
 import os
 import random
 import re
@@ -191,9 +190,9 @@ def _simulator(seed: int) -> Iterator[Part]:
 
 
 def _combinations(rng: random.Random) -> Iterator[Sequence[str]]:
-    """In each round, every workload meets one or two others. A standby run has a workload of its own."""
+    """In each round, every workload meets two or three others. A standby run has a workload of its own."""
     workloads = [workload for workload in WORKLOADS if workload != "standby"]
-    count = math.ceil(len(workloads) / 3)
+    count = len(workloads) // 3
     for _ in range(COMBINED_ROUNDS):
         rng.shuffle(workloads)
         yield from (workloads[index::count] for index in range(count))
@@ -202,7 +201,7 @@ def _combinations(rng: random.Random) -> Iterator[Sequence[str]]:
 
 def _seeds_of_workload(group: str, workload: str, seeds: range) -> Iterator[Part]:
     flags = {"default": "", "mixed": MIXED}.get(workload, f"--{workload}")
-    size = 20 if workload in ("standby", "mixed", "tiering", "backup") else 40
+    size = 20 if workload in ("standby", "mixed", "tiering", "backup", "messaging") else 40
     for number, start in enumerate(range(0, len(seeds), size), 1):
         yield _seeds(f"{group}/{workload}-{number}", flags, seeds[start : start + size], minutes=6)
 

@@ -16,6 +16,7 @@ from logcluster.check.entries import Index, KeyIndex, Operation, StaleEnd, Trans
 from logcluster.check.group_build import GROUP_OPERATIONS, build_groups
 from logcluster.check.group_entries import MARKS
 from logcluster.check.history import Event
+from logcluster.check.placement import with_partitions
 from logcluster.check.queue_build import build_queues
 from logcluster.check.readers import Readers
 
@@ -287,7 +288,7 @@ class _Builder:
 
 def build_index(events: Sequence[Event]) -> Index:
     """The index of a whole history, whose events must be in order of time."""
-    return _Builder(events).build()
+    return _Builder(with_partitions(events)).build()
 
 
 def sends_of(value: Any) -> list[tuple[str, int | None, str]]:

@@ -53,6 +53,9 @@ from logcluster.sim.tiering.topics import with_tiered_topics
 from logcluster.sim.tiering.workload import TieringWorkload
 from logcluster.sim.timeline import TimelineEntry
 from logcluster.sim.workload.kafka.options import KAFKA_SHARE, KafkaOptions
+from logcluster.sim.workload.messaging.book import ANOMALIES as MESSAGING_ANOMALIES
+from logcluster.sim.workload.messaging.users import SETTINGS as USERS_SETTINGS
+from logcluster.sim.workload.messaging.workload import MessagingWorkload
 from logcluster.sim.workload.mqtt.habits import draw_settings as draw_mqtt_settings
 from logcluster.sim.workload.mqtt.limits import lowered
 from logcluster.sim.workload.mqtt.workload import MqttWorkload
@@ -67,6 +70,8 @@ CONVERGENCE_TIMEOUT_MS: Final = 30_000
 LIVENESS_TIMEOUT_MS: Final = 20_000
 QUOTAS_SHARE: Final = 0.1
 """Of the runs with an admin process: it sets quotas, too."""
+USERS_SHARE: Final = 0.4
+"""The share of messaging runs with users, if no other protocol takes part."""
 VIRTUAL_MS_MAX: Final = 300_000
 FINDINGS_MAX: Final = 20
 LOSSES: Final = frozenset(
@@ -95,6 +100,7 @@ LOSSES: Final = frozenset(
         *ROUTING_ANOMALIES,
         *MQTT_ANOMALIES,
         *SQS_ANOMALIES,
+        *MESSAGING_ANOMALIES,
     }
 )
 """What mode "beyond" allows: data may be gone, and with it the memory of duplicates, of offsets, of who has which
@@ -115,6 +121,7 @@ Part = Literal[
     "standby",
     "old_copies",
     "backup",
+    "messaging",
 ]
 PARTS: Final[tuple[Part, ...]] = get_args(Part)
 """Of the workload, which some seeds have. The parts after Kafka occur only on request."""
@@ -143,6 +150,7 @@ class RunOptions:
         tiering: topics are tiered, and the object store has faults of its own.
         old_copies: nodes return with old copies of their disks, in addition to the faults that the seed draws.
         backup: take a backup during the faults, and restore it. It implies `routing`, `mqtt` and `sqs`.
+        messaging: clients of MessagingService send, subscribe, work and transact through random brokers.
     """
 
     seed: int
@@ -164,6 +172,7 @@ class RunOptions:
     tiering: bool = False
     old_copies: bool = False
     backup: bool = False
+    messaging: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -215,6 +224,7 @@ class _Parts:
     routing: RoutingWorkload | None
     mqtt: MqttWorkload | None
     sqs: SqsWorkload | None
+    messaging: MessagingWorkload | None
     tiering: TieringWorkload | None = None
     backup: BackupWorkload | None = None
     findings: list[Finding] = field(default_factory=list)
@@ -256,12 +266,13 @@ def _run_cluster(options: RunOptions) -> RunResult:
     allowed = AllowedDamage(world.nodes, damaged_nodes_max=None if beyond else 1)
     mqtt = MqttWorkload(world, workload.ledger, plan) if _needs(options, "mqtt") else None
     sqs = SqsWorkload(world, workload.ledger, plan) if _needs(options, "sqs") else None
-    outsiders = [part for part in (mqtt, sqs) if part is not None]
+    messaging = MessagingWorkload(world, workload.ledger, plan) if _needs(options, "messaging") else None
+    outsiders = [part for part in (mqtt, sqs, messaging) if part is not None]
     names = [name for part in outsiders for name in part.clients()]
     injector = Injector(world, plan, allowed, lambda: workload.clients() + names, world.stream("faults"))
     invariants = Invariants(world, on_finding=lambda finding: stop_at(world, parts.findings, finding))
     routing = RoutingWorkload(world, workload.ledger, plan) if _needs(options, "routing") else None
-    parts = _Parts(world, plan, workload, recorder, injector, invariants, routing, mqtt, sqs)
+    parts = _Parts(world, plan, workload, recorder, injector, invariants, routing, mqtt, sqs, messaging)
     world.observers.append(invariants)
     if _needs(options, "tiering"):
         parts.tiering = TieringWorkload(world, workload, invariants.context, plan)
@@ -278,7 +289,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
             stack.enter_context(ablations.apply(options.ablation))
         if mqtt is not None:
             stack.enter_context(lowered(mqtt.limits))
-        for part in (sqs, parts.tiering, parts.backup):
+        for part in (sqs, messaging, parts.tiering, parts.backup):
             if part is not None:
                 stack.enter_context(part.lowered())
         stack.enter_context(invariants.counting())
@@ -295,7 +306,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
         probes=hits,
         plan=plan,
         derived=_derived(world_options, f"workload {workload_options.to_dict()}")
-        + tuple(line for part in (mqtt, sqs, parts.tiering, parts.backup) if part is not None for line in part.derived),
+        + tuple(line for part in (*outsiders, parts.tiering, parts.backup) if part for line in part.derived),
         timeline=tuple(world.timeline.entries),
         statistics={**workload.statistics, **injector.statistics()},
         history=tuple(recorder.events),
@@ -345,7 +356,7 @@ def _needs(options: RunOptions, part: Part) -> bool:
 
 
 def _has_gateway(options: RunOptions) -> bool:
-    return any(_needs(options, part) for part in GATEWAYS)
+    return any(_needs(options, part) for part in GATEWAYS) or _needs(options, "messaging")
 
 
 def _draw_world(options: RunOptions) -> WorldOptions:
@@ -364,7 +375,16 @@ def _draw_world(options: RunOptions) -> WorldOptions:
         world_options = replace(world_options, settings={**world_options.settings, **TIERING_SETTINGS})
     if _needs(options, "old_copies"):
         world_options = replace(world_options, settings={**world_options.settings, **old_copies.SETTINGS})
+    if _has_users(options):
+        world_options = replace(world_options, settings={**world_options.settings, **USERS_SETTINGS})
     return replace(world_options, serves_sqs=_needs(options, "sqs"))
+
+
+def _has_users(options: RunOptions) -> bool:
+    """The simulated clients of the other protocols have no credentials."""
+    if not _needs(options, "messaging") or _needs(options, "kafka") or any(_needs(options, one) for one in GATEWAYS):
+        return False
+    return random.Random(f"{options.seed}/users").random() < USERS_SHARE
 
 
 def _draw_workload(options: RunOptions, world: World) -> WorkloadOptions:
@@ -437,7 +457,7 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     world, workload, findings = parts.world, parts.workload, parts.findings
     await world.start()
     await workload.prepare()
-    gateways = [gateway for gateway in (parts.routing, parts.mqtt, parts.sqs) if gateway is not None]
+    gateways = [one for one in (parts.routing, parts.mqtt, parts.sqs, parts.messaging) if one is not None]
     for gateway in gateways:
         await gateway.start()
     await workload.start()
@@ -450,7 +470,7 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     if mode == "beyond":
         await workload.stop()
         return
-    for outsider in (parts.mqtt, parts.sqs):
+    for outsider in (parts.mqtt, parts.sqs, parts.messaging):
         if outsider is not None:
             outsider.calm()
     findings += await workload.outlast_crowd(LIVENESS_TIMEOUT_MS)

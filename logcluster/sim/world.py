@@ -21,6 +21,7 @@ from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.objects.store import ObjectStore
 from logcluster.rpc.channels import ChannelPool
+from logcluster.rpc.credentials import Credentials
 from logcluster.sim import partition_work, record_work
 from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.event_loop import CURRENT_PROCESS, Schedulable, SimulatedEventLoop, SimulationError, close_task
@@ -127,6 +128,8 @@ class World:
         self.network: LoopbackNetwork = beside.network if beside else self._new_network()
         self.timeline: Timeline = beside.timeline if beside else Timeline(self)
         self.observers: list[Observer] = []
+        self.identity: Credentials | None = None
+        """The credentials of the clients that `connect` makes."""
         self.on_disk_lost: Callable[[int], None] | None = None
         """Called with a node whose disk was replaced by an empty one."""
         self.on_old_copy: Callable[[], None] | None = None
@@ -194,7 +197,7 @@ class World:
 
     def connect(self, process: Process, **options: Any) -> Client:
         """Make a client that lives in `process`; enter it there."""
-        pool = ChannelPool(clock=process.clock, network=process.network)
+        pool = ChannelPool(clock=process.clock, network=process.network, identity=self.identity)
         if self.options.racks:
             given = options.get("options") or ClientOptions()
             options["options"] = replace(given, rack=given.rack or self.rack_of(process.number))

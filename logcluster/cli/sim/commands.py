@@ -97,6 +97,9 @@ RoutingOption = Annotated[
 MqttOption = Annotated[bool | None, typer.Option("--mqtt", help="Include MQTT devices that publish and subscribe.")]
 TieringOption = Annotated[bool | None, typer.Option("--tiering", help="Use tiered topics and a failing object store.")]
 SqsOption = Annotated[bool | None, typer.Option("--sqs", help="Include SQS clients of standard and FIFO queues.")]
+MessagingOption = Annotated[
+    bool | None, typer.Option("--messaging", help="Include clients of MessagingService behind a load balancer.")
+]
 BackupOption = Annotated[
     bool | None, typer.Option("--backup", help="Take a backup beside --routing, --mqtt and --sqs, and restore it.")
 ]
@@ -192,6 +195,7 @@ def run(  # noqa: PLR0913  (one per option)
     tiering: TieringOption = None,
     standby: StandbyOption = None,
     backup: BackupOption = None,
+    messaging: MessagingOption = None,
     shrink: Annotated[
         bool, typer.Option("--shrink", help="Reduce a failed run to the fewest faults that reproduce it.")
     ] = False,
@@ -222,6 +226,7 @@ def run(  # noqa: PLR0913  (one per option)
         tiering=tiering,
         standby=standby,
         backup=backup,
+        messaging=messaging,
     )
     if sum(given is not None for given in (seed, seeds, replay)) != 1:
         raise typer.BadParameter("specify exactly one of --seed N, --seeds A..B and --replay FILE")
@@ -248,7 +253,7 @@ def run(  # noqa: PLR0913  (one per option)
 def _options(**given: object) -> dict[str, Any]:
     """Options of a run that were given; the others keep the defaults of `RunOptions`."""
     if given.get("standby"):
-        names = ("moves", "racks", "routing", "mqtt", "sqs", "tiering", "backup")
+        names = ("moves", "racks", "routing", "mqtt", "sqs", "tiering", "backup", "messaging")
         others = [f"--{name}" for name in names if given.get(name)]
         others += ["--old-copies"] if given.get("old_copies") else []
         if others or given.get("mode") == "beyond":

@@ -37,6 +37,7 @@ OPTION_NAMES: Final = {
     "tiering": "--tiering",
     "standby": "--standby",
     "backup": "--backup",
+    "messaging": "--messaging",
 }
 
 

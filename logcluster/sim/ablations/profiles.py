@@ -52,6 +52,7 @@ class Profile:
         standby: run a second cluster as a standby.
         old_copies: add old copies of disks to the plan.
         backup: take a backup beside the routing, MQTT and SQS workloads, and restore it.
+        messaging: include the clients of MessagingService.
     """
 
     ingredients: Sequence[Ingredient]
@@ -70,6 +71,7 @@ class Profile:
     tiering: bool = False
     old_copies: bool = False
     backup: bool = False
+    messaging: bool = False
 
     @property
     def faults(self) -> frozenset[str]:
@@ -404,6 +406,15 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             ],
             faults_per_s=(0.3, 0.9),
             sqs=True,
+        ),
+        "messaging": Profile(
+            [
+                Ingredient(_K.CRASH, 3, ("random", "leader"), (20, 1_500)),
+                Ingredient(_K.PAUSE, 2, ("random",), (500, 2_500)),
+                Ingredient(_K.ISOLATE, 2, ("random", "leader"), (300, 2_500), {"clients": False}),
+            ],
+            faults_per_s=(0.3, 0.9),
+            messaging=True,
         ),
         "tiering": Profile(
             [

@@ -5,7 +5,7 @@ Each new connection reaches a random broker, as it would through a load balancer
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Self
 
 import grpc
@@ -19,16 +19,26 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.sim.process import Process
 from logcluster.sim.world import World
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+from logcluster.wire.gen.logcluster.v1.errors_pb2 import ErrorDetail
 from logcluster.wire.gen.logcluster.v1.messaging_pb2_grpc import MessagingServiceStub
 from logcluster.wire.status import error_from_detail, error_from_rpc
 
 ATTEMPT_MS: Final = 5_000
 ATTEMPT_MS_MAX: Final = 30_000
+_CONNECTION_ERRORS: Final = (errors.BrokerNotAvailable, errors.Disconnected, errors.NotReady)
 
 
 def is_retriable(error: LogClusterError) -> bool:
     """The broker has already waited for an unknown topic."""
     return error.retriable and not isinstance(error, errors.UnknownTopicOrPartition | errors.UnknownTopicId)
+
+
+def _error_of(detail: ErrorDetail) -> LogClusterError:
+    """A Python error is definite by its class, so one that follows an unknown outcome becomes a timeout."""
+    error = error_from_detail(detail)
+    if detail.retriable and not error.retriable:
+        return errors.RequestTimedOut(f"{detail.name}: {detail.message}")
+    return error
 
 
 class MessagingClient:
@@ -86,36 +96,34 @@ class MessagingClient:
 
     async def recover(self, stub: object, error: LogClusterError, failure_count: int) -> None:
         """Prepare the next attempt after a call on `stub` has failed."""
-        is_broken = "status" in error.facts or isinstance(error, errors.BrokerNotAvailable | errors.NotReady)
+        is_broken = "status" in error.facts or isinstance(error, _CONNECTION_ERRORS)
         if is_broken and stub is self.stub:
             self.reconnect()
         backoff_ms = self._rng.randint(10, min(200, 10 << failure_count))
         await self.clock.sleep_ms(max(backoff_ms, int(str(error.facts.get("retry_after_ms", 0)))))
 
-    async def call(
-        self, method: str, request: Any, *, wait_ms: int = 0, prepare: Callable[[bool, int], None] | None = None
-    ) -> Any:
-        """Make a unary call, with retries.
-
-        Args:
-            prepare: called before each attempt, with whether it is a retry and the remaining time.
+    async def call(self, method: str, request: Any, *, wait_ms: int = 0) -> Any:
+        """Make a unary call, with retries. It sets the request's `is_retry` and `timeout_ms`.
 
         Raises:
             LogClusterError: it is definite only if no attempt can have had an effect.
         """
         deadline_ms = self.clock.monotonic_ms() + self.timeout_ms
         attempt_ms, failure_count, is_doubtful = self.attempt_ms, 0, False
+        is_retry = getattr(request, "is_retry", False)
         while True:
-            if prepare is not None:
-                prepare(failure_count > 0, max(1, deadline_ms - self.clock.monotonic_ms()))
-            stub = self.stub
+            if hasattr(request, "is_retry"):
+                request.is_retry = is_retry or failure_count > 0
+            if hasattr(request, "timeout_ms"):
+                request.timeout_ms = max(1, deadline_ms - self.clock.monotonic_ms())
+            stub, began_ms = self.stub, self.clock.monotonic_ms()
             try:
                 return await getattr(stub, method)(request, timeout=(attempt_ms + wait_ms) / 1000)
             except grpc.aio.AioRpcError as failure:
                 error = error_from_rpc(failure)
             failure_count += 1
             is_doubtful |= not error.definite
-            if error.facts.get("status") == "DEADLINE_EXCEEDED":
+            if 2 * (self.clock.monotonic_ms() - began_ms) > attempt_ms:
                 attempt_ms = min(2 * attempt_ms, ATTEMPT_MS_MAX)
             await self.recover(stub, error, failure_count)
             if not is_retriable(error) or self.clock.monotonic_ms() >= deadline_ms:
@@ -166,16 +174,12 @@ class Sender:
             self._token = (await self._client.call("OpenProducer", opening)).token
         request = pb.SendRequest(topic=self._topic, token=self._token, records=records)
         self._abandoned, self._token = self._token, b""
-
-        def prepare(is_retry: bool, remaining_ms: int) -> None:
-            request.is_retry, request.timeout_ms = is_retry, remaining_ms
-
-        response = await self._client.call("Send", request, prepare=prepare)
+        response = await self._client.call("Send", request)
         self._token = response.token
         results: list[Stored | LogClusterError] = list(map(Stored, response.partitions, response.offsets))
         for failure in response.failures:
             for index in failure.indexes:
-                results[index] = error_from_detail(failure.error)
+                results[index] = _error_of(failure.error)
         if response.throttle_ms:
             await self._client.clock.sleep_ms(response.throttle_ms)
         return results
@@ -203,13 +207,9 @@ class Transactor:
         request = pb.TransactRequest(outputs=topics, acknowledgements=acknowledgements, receipts=receipts)
         client, failure_count = self._client, 0
         deadline_ms = client.clock.monotonic_ms() + client.timeout_ms
-
-        def prepare(is_retry: bool, _remaining_ms: int) -> None:
-            request.is_retry = is_retry
-
         while True:
-            request.token, self._token = self._token, b""
-            response = await client.call("Transact", request, prepare=prepare)
+            request.token, request.is_retry, self._token = self._token, False, b""
+            response = await client.call("Transact", request)
             self._token = response.token
             if response.outcome in {pb.TRANSACT_OUTCOME_COMMITTED, pb.TRANSACT_OUTCOME_INPUT_LOST}:
                 return bool(response.outcome == pb.TRANSACT_OUTCOME_COMMITTED)
