@@ -97,7 +97,7 @@ export class Stream {
     return !this.ended && performance.now() - this.#tickedAt > 2 * TICK_MS;
   }
 
-  /** Whether the stream has lasted so long that its failure starts a new outage. */
+  /** Whether the stream has lasted so long that earlier failures no longer matter. */
   get wasStable(): boolean {
     return this.#tickedAt - this.#openedAt > ATTEMPT_MAX_MS;
   }
@@ -174,7 +174,8 @@ export class Stream {
   #onTick(attemptMs: number): void {
     this.#tickedAt = performance.now();
     this.#silentMs += TICK_MS;
-    if (this.#silentMs > (this.#accepted ? Math.max(attemptMs, ATTEMPT_MS) : attemptMs)) {
+    const patienceMs = this.wasStable ? ATTEMPT_MS : Math.max(attemptMs, ATTEMPT_MS);
+    if (this.#silentMs > (this.#accepted ? patienceMs : attemptMs)) {
       this.#break(status.DEADLINE_EXCEEDED, "the broker is silent");
     } else if (this.#unsent.records > 0 || this.#tickedAt - this.#sentAt >= KEEPALIVE_MS) {
       this.#flush();
