@@ -348,6 +348,9 @@ async def test_a_silent_connection_is_replaced(scene):
     scene.balancer.silence()
     _, values = await asyncio.gather(send(producer, outgoing(b"1")), read(member, 1))
     assert (values, await scene.values()) == ([b"1"], numbers(2))
+    await member.ask("ack")
+    await member.ask("close")
+    assert await scene.committed() == 2
 
 
 # -- subscriptions
