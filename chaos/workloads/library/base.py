@@ -5,16 +5,19 @@ The libraries retry for longer than any fault lasts. An error that a workload do
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from chaos.foreign.clients import ForeignKind
-from chaos.foreign.driver import Call, run_driver
+from chaos.foreign.driver import Call, LibraryError, run_driver
 from chaos.foreign.libraries import LIBRARIES
 from chaos.workloads.balancer import LoadBalancer
 from chaos.workloads.worker import Options, Worker
 from logcluster.client.client import Client
 from logcluster.model.ids import Endpoint
 from logcluster.workloads.records import OutgoingRecord
+
+CONNECT_ATTEMPTS: Final = 3
+"""Unlike other calls, `connect` gives up within seconds, and all clients start at once."""
 
 
 class LibraryOptions(Options, frozen=True, kw_only=True):
@@ -38,8 +41,15 @@ class LibraryWorker(Worker):
         self.rng.shuffle(addresses)
         security = {"ca_file": who.ca_file, "user": who.user, "password": who.password()} if who.user else {}
         async with LoadBalancer(addresses) as balancer, run_driver(program.make()) as driver:
-            library = driver.start("connect", address=balancer.endpoint, **security)
-            await library.result()
+            for attempts_left in reversed(range(CONNECT_ATTEMPTS)):
+                library = driver.start("connect", address=balancer.endpoint, **security)
+                try:
+                    await library.result()
+                    break
+                except LibraryError as error:
+                    if not attempts_left:
+                        raise
+                    self.writer.note("connection", program.name, str(error))
             await self.use(library)
 
     async def use(self, client: Call) -> None:

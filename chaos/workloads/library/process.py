@@ -91,7 +91,7 @@ class LibraryProcessWorker(LibraryWorker):
         return False
 
     async def _work(self, client: Call, voice: Voice) -> None:
-        options = self.options
+        options, settling = self.options, self.voice()
         # A library asks for a job only when a handler is free, which bounds the time of the delivery from below.
         freed_ns = deque([monotonic_ns()] * HANDLERS)
         worker = await client.open(
@@ -99,7 +99,13 @@ class LibraryProcessWorker(LibraryWorker):
         )
 
         async def handle(job: Call, asked_ns: int) -> None:
-            await self._settle(client, job, voice, asked_ns)
+            record = record_of(fields := await job.result())
+            # Leases survive a failover, so the checker's rules for one leader apply to the whole run.
+            meta: dict[str, Any] = {"group": options.queue, "session": self.life, "leader_epoch": 0}
+            meta["delivery_count"] = fields["delivery_count"]
+            voice.mark("deliver", polled(voice, [record]), failure_count=0, asked_ns=asked_ns, **meta)
+            await self.rest(self.pause_ms(HANDLING_MS))
+            await self._settle(client, job, settling, meta)
             freed_ns.append(monotonic_ns())
             await job.ask("finish")
 
@@ -107,14 +113,8 @@ class LibraryProcessWorker(LibraryWorker):
             while True:
                 handlers.create_task(handle(await worker.open("take"), freed_ns.popleft()))
 
-    async def _settle(self, client: Call, job: Call, voice: Voice, asked_ns: int) -> None:
-        fields = await job.result()
-        record = record_of(fields)
-        # Leases survive a failover, so the rules that the checker has for one leader apply to the whole run.
-        meta: dict[str, Any] = {"group": self.options.queue, "session": self.life, "leader_epoch": 0}
-        meta["delivery_count"] = fields["delivery_count"]
-        voice.mark("deliver", polled(voice, [record]), failure_count=0, asked_ns=asked_ns, **meta)
-        await self.rest(self.pause_ms(HANDLING_MS))
+    async def _settle(self, client: Call, job: Call, voice: Voice, meta: dict[str, Any]) -> None:
+        record = record_of(await job.result())
         (action,) = self.rng.choices(list(KINDS), WEIGHTS)
         offsets = {key_of(record.topic, record.partition): [record.offset]}
         operation = voice.invoke("settle", offsets, kind=KINDS[action], **meta)
