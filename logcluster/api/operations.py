@@ -76,12 +76,13 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "AppendOnce": Operation.WRITE_TOPIC,
     },
     "logcluster.v1.MessagingService": {
-        "OpenProducer": Operation.WRITE_TOPIC,
-        "Send": Operation.WRITE_TOPIC,
-        "Subscribe": Operation.READ_TOPIC,
-        "Receive": Operation.READ_GROUP,
-        "Settle": Operation.READ_GROUP,
-        "Transact": Operation.WRITE_TRANSACTIONAL_ID,
+        # These check their topics, groups and transactional IDs after the caller is admitted.
+        "OpenProducer": Operation.CONNECT,
+        "Send": Operation.CONNECT,
+        "Subscribe": Operation.CONNECT,
+        "Receive": Operation.CONNECT,
+        "Settle": Operation.CONNECT,
+        "Transact": Operation.CONNECT,
     },
     "logcluster.v1.ScheduleService": {
         "FindScheduleCoordinators": Operation.DESCRIBE_TOPIC,

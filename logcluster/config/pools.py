@@ -26,7 +26,7 @@ class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     delivery_spool_bytes_max: Dynamic[PoolBytes] = 32_768 * MIB
     """Disk space for the unsent output of AMQP and MQTT connections that does not fit in memory."""
     messaging_bytes_max: Dynamic[PoolBytes] = 128 * MIB
-    """Memory for the subscriptions of the Go, TypeScript and Java libraries, and the records on their way to them."""
+    """Memory for the subscriptions and transactions of the Go, TypeScript and Java libraries."""
     producers_bytes_max: Dynamic[PoolBytes] = 128 * MIB
     """Memory for the idempotent producers that write to this broker, about 400 bytes for each producer and
     partition."""

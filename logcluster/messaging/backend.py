@@ -12,12 +12,10 @@ from grpc.aio import AioRpcError
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.peers import Peers
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.client.client import Client
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import Caller
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, UnknownTopicOrPartition
-from logcluster.model.ids import Endpoint
 from logcluster.model.names import check_topic_name
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.delegation import DelegatedChannels
@@ -123,16 +121,3 @@ class Backend:
 
     def peers(self, caller: Caller) -> Peers:
         return Peers(self.channels(caller), broker_id=self.broker_id, clock=self.clock)
-
-    def client(self, caller: Caller) -> Client:
-        """Return a new client on the caller's channels. Enter it with `async with`."""
-        broker = self.image().brokers.get(self.broker_id)
-        if broker is None:
-            raise BrokerNotAvailable("the broker has not registered yet")
-        channels = self.channels(caller)
-        return Client(
-            [Endpoint(broker.host, broker.lane_port - 1)],  # a client first tries the lane on the next port
-            sources={"lane": channels, "grpc": channels},
-            clock=self.clock,
-            generator=self.entropy.stream(self.entropy.random_id().hex()),
-        )

@@ -68,10 +68,10 @@ class Sending:
     async def send(self, caller: Caller, request: pb.SendRequest, *, timeout_ms: int) -> pb.SendResponse:
         """Store the first records of a request. Cancellation: any of them may be stored."""
         backend = self._backend
+        backend.admit(caller)
         is_last_attempt = 0 < request.timeout_ms <= timeout_ms + _RESPONSE_MS
         timeout_ms -= min(_RESPONSE_MS, timeout_ms // 4)
         deadline_ms = backend.clock.monotonic_ms() + min(timeout_ms, max(0, request.timeout_ms) or timeout_ms)
-        backend.admit(caller)
         check_count(len(request.records))
         token = decode_token(request.token)
         # A deposed leader would report a gap in the sequences, and fewer partitions would move keys back.

@@ -55,6 +55,3 @@ class DelegatedChannels:
 
     def channel(self, endpoint: Endpoint) -> Any:
         return DelegatedChannel(self._channel_to(endpoint), self._metadata)
-
-    async def close(self) -> None:
-        """The connections belong to the node, and stay open."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
 from importlib import import_module
 from inspect import isclass, isfunction, signature
 from pkgutil import iter_modules, walk_packages
@@ -16,6 +17,7 @@ from logcluster.api.backup_state_service import BackupStateServicer
 from logcluster.api.data.service import DataServicer
 from logcluster.api.group_service import GroupServicer
 from logcluster.api.leases.service import LeaseServicer
+from logcluster.api.messaging_service import MessagingServicer
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.mqtt.admin_service import MqttServicer
 from logcluster.api.operations import OPERATIONS, guard
@@ -43,6 +45,10 @@ from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
+from logcluster.messaging.backend import Backend
+from logcluster.messaging.sending import Sending
+from logcluster.messaging.transacting import Transacting
+from logcluster.messaging.working import Working
 from logcluster.model.caller import Caller
 from logcluster.model.errors import ClusterAuthorizationFailed
 from logcluster.runtime.clock import SystemClock
@@ -71,6 +77,8 @@ OF_CLIENTS = {
     and "AuthenticationService" not in path
     # These carry calls of Produce and Fetch; see test_grpc_data_streams.py.
     and not path.endswith("Stream")
+    # It has its own handler; see simulation/messaging.
+    and not path.endswith("/Subscribe")
 }
 
 ORDERS = {"topic": "orders"}
@@ -138,7 +146,14 @@ def servicers(access: Access) -> dict[str, Any]:
     common: Any = {"disk": InlineDisk(), "access": access}
     routing: Any = SimpleNamespace(access=access, catalog=beyond)
     admin = AdminRequests(broker_id=1, driver=beyond, client=beyond, loader=beyond, replicas=beyond, access=access)
+    backend = Backend(**{**{field.name: beyond for field in fields(Backend)}, "access": access})
     return {
+        "MessagingService": MessagingServicer(
+            backend,
+            sending=Sending(backend, ids=beyond, quotas=beyond, schedules=beyond),
+            working=Working(backend, beyond),
+            transacting=Transacting(backend, topic=beyond, leases=beyond, timeout_ms_max=beyond),
+        ),
         "DataService": DataServicer(
             produce=ProduceHandler(beyond, clock=SystemClock(), **common),
             fetch=FetchHandler(beyond, clock=SystemClock(), **common),
