@@ -111,7 +111,7 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 		return nil, err
 	}
 	config.ClientID = cmp.Or(config.ClientID, "logcluster-go")
-	config.Timeout = cmp.Or(config.Timeout, 2*time.Minute)
+	config.Timeout = min(cmp.Or(config.Timeout, 2*time.Minute), forever)
 	config.BufferBytes = cmp.Or(config.BufferBytes, 32<<20)
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	c := &Client{config: config, addresses: addresses}

@@ -53,6 +53,7 @@ type progress struct {
 	offset   int64
 	sequence int64
 	unsent   bool
+	running  *pb.TransactRequest // the transaction with inputs from this partition
 }
 
 func (t topicPartition) acknowledgement(cursor []byte, offset int64) *pb.Acknowledgement {
@@ -142,10 +143,12 @@ func (d *delivery) enlist(request *pb.TransactRequest) error {
 		return errInputUsed
 	case s.options.Group == "":
 		return refusal(ErrInvalidRequest, "an input must come from a subscription with a group")
+	case d.progress.running != nil && d.progress.running != request:
+		return refusal(ErrInvalidRequest, "the transactions on one partition's messages must run one at a time, in order")
 	case !d.isPending() || slices.ContainsFunc(s.withheld, skipped):
 		return errInputLost
 	}
-	d.enlisted = true
+	d.enlisted, d.progress.running = true, request
 	s.enlisted++
 	request.Acknowledgements = append(request.Acknowledgements, d.progress.acknowledgement(d.cursor, d.record.Offset))
 	return nil
@@ -155,7 +158,7 @@ func (d *delivery) resolve(enlisted bool, err error) {
 	s := d.owner
 	s.mu.update(func() {
 		if enlisted {
-			d.enlisted = false
+			d.enlisted, d.progress.running = false, nil
 			s.enlisted--
 		}
 		if err == nil {

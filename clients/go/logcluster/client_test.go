@@ -1,0 +1,71 @@
+package logcluster_test
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"logcluster.example/clients/go/logcluster"
+	pb "logcluster.example/clients/go/logclusterv1"
+)
+
+func TestClient(t *testing.T) {
+	scenario(t, "tries each address", func(b *broker) {
+		b.equal(b.dials.Load(), int32(2))
+	}, func(c *logcluster.Config) { c.Address = "localhost:2, localhost:1" })
+
+	scenario(t, "accepts an unlimited timeout", func(b *broker) {
+		began := time.Now()
+		b.producer()
+		b.equal(time.Since(began), time.Duration(0))
+	}, func(c *logcluster.Config) { c.Timeout = math.MaxInt64 })
+
+	scenario(t, "gives up connecting after five seconds", func(b *broker) {
+		b.down.Store(true)
+		began := time.Now()
+		b.equal(b.is(errorOf(logcluster.Connect(ctx, b.config)), logcluster.ErrBrokerNotAvailable).Definite, true)
+		b.equal(time.Since(began), 5*time.Second)
+	})
+
+	scenario(t, "refuses to send a password in the clear", func(b *broker) {
+		b.config.Address, b.config.User = "localhost:1,broker.invalid:1", "ada"
+		b.is(errorOf(logcluster.Connect(ctx, b.config)), logcluster.ErrInvalidConfig)
+	})
+
+	scenario(t, "replaces a failed connection once, and lets its calls finish", func(b *broker) {
+		producers := []*logcluster.Producer[string]{b.producer(), b.producer(), b.producer()}
+		var calls []*call
+		for _, p := range producers {
+			p.Send(ctx, record{})
+			calls = append(calls, b.expect("Send", &pb.SendRequest{}))
+		}
+		for _, c := range calls[:2] {
+			c.end(refuse(logcluster.ErrNotReady, time.Millisecond))
+			b.expect("Send", &pb.SendRequest{}).reply(stored(0))
+		}
+		calls[2].reply(stored(0))
+		b.is(b.client.Close(), nil)
+		b.equal(b.dials.Load(), int32(2))
+	})
+
+	scenario(t, "waits longer for a slow broker, and as long as it is told", func(b *broker) {
+		b.producer().Send(ctx, record{})
+		for _, seconds := range []time.Duration{5, 10, 20, 30, 30} {
+			deadline, _ := b.expect("Send", &pb.SendRequest{}).Context().Deadline()
+			b.equal(time.Until(deadline), seconds*time.Second)
+		}
+		b.expect("Send", &pb.SendRequest{}).end(refuse("Overloaded", 3*time.Second))
+		b.expectNone("Send", 2900*time.Millisecond)
+		b.expect("Send", &pb.SendRequest{})
+	})
+
+	scenario(t, "reports what a shutdown abandons", func(b *broker) {
+		p := b.producer()
+		p.Send(ctx, record{})
+		b.expect("Send", &pb.SendRequest{})
+		b.equal(b.is(b.client.Shutdown(cancelled()), logcluster.ErrClosed).Definite, false)
+		b.is(errorOf(p.Send(ctx, record{}).Wait(ctx)), logcluster.ErrClosed)
+		b.is(errorOf(b.client.Transact(ctx, nil)), logcluster.ErrClosed)
+		b.is(errorOf(logcluster.NewProducer(ctx, b.client, "t", text)), logcluster.ErrClosed)
+	})
+}
