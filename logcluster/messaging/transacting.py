@@ -56,7 +56,12 @@ class _Run:
     writes: Writes
     task: asyncio.Task[pb.TransactResponse | LogClusterError]
     size_bytes: int
-    call_count: int = 0
+    abort: asyncio.Task[None] | None = None
+    """Pending between two calls."""
+
+    def cancel_abort(self) -> None:
+        if self.abort is not None:
+            self.abort.cancel()
 
 
 class Transacting:
@@ -81,7 +86,10 @@ class Transacting:
         coordinators = Coordinators(self._backend, caller, timeout_ms=timeout_ms - margin_ms // 2)
         if not token.transactional_id:
             return await self._open(coordinators, caller, request, token, prefix)
-        await self._topic.ensure()  # the token may be from before a restore
+        try:
+            await self._topic.ensure()  # the token may be from before a restore
+        except LogClusterError as error:
+            raise _unfinished(error) from error
         run = self._runs.get((caller.principal, token))
         if run is None and request.is_retry:
             return await self._recover(coordinators, token)
@@ -134,7 +142,6 @@ class Transacting:
         return run
 
     def _forget(self, run: _Run) -> None:
-        run.task.cancel()
         if self._runs.get((run.caller.principal, run.token)) is run:
             del self._runs[run.caller.principal, run.token]
             self._backend.pool.add(run.caller.principal, -run.size_bytes)
@@ -170,12 +177,11 @@ class Transacting:
 
     async def _wait(self, coordinators: Coordinators, run: _Run, wait_ms: int) -> pb.TransactResponse:
         backend, writes, stored_count = self._backend, run.writes, run.writes.stored_count
-        run.call_count += 1
-        call_count = run.call_count
+        run.cancel_abort()
         try:
             await asyncio.wait([run.task], timeout=wait_ms / 1000)
         except asyncio.CancelledError:
-            self._abort_later(run, call_count, CANCELLED_WAIT_MS)
+            self._abort_later(run, CANCELLED_WAIT_MS)
             raise
         if run.task.done():
             self._forget(run)
@@ -183,7 +189,7 @@ class Transacting:
             if isinstance(result, LogClusterError):
                 raise result
             return result
-        self._abort_later(run, call_count, RETRY_WAIT_MS)
+        self._abort_later(run, RETRY_WAIT_MS)
         obstacle = writes.obstacle
         if backend.may_be_fenced() or isinstance(obstacle, errors.BrokerNotAvailable | errors.Disconnected):
             raise _unfinished(obstacle)
@@ -196,19 +202,19 @@ class Transacting:
             raise _in_progress()
         raise _unfinished(obstacle)
 
-    def _abort_later(self, run: _Run, call_count: int, delay_ms: int) -> None:
+    def _abort_later(self, run: _Run, delay_ms: int) -> None:
         async def abort() -> None:
             if run.token.is_slow:  # its client may be waiting at another broker
                 await asyncio.wait([run.task])
             await self._backend.clock.sleep_ms(delay_ms)
-            if run.call_count == call_count:
-                run.task.cancel()
-                with contextlib.suppress(LogClusterError):  # it has committed, or it will time out
-                    await Coordinators(self._backend, run.caller, timeout_ms=TIMEOUTS_MS[0]).end(run.token, "abort")
-                self._forget(run)
+            run.task.cancel()
+            with contextlib.suppress(LogClusterError):  # it has committed, or it will time out
+                await Coordinators(self._backend, run.caller, timeout_ms=TIMEOUTS_MS[0]).end(run.token, "abort")
+            self._forget(run)
 
+        run.cancel_abort()
         if not self._backend.scope.is_closed:
-            self._backend.scope.spawn(abort(), name="abort")
+            run.abort = self._backend.scope.spawn(abort(), name="abort")
 
     async def _recover(self, coordinators: Coordinators, token: Token) -> pb.TransactResponse:
         """End a transaction that another broker may be running. That fences it."""
