@@ -1,70 +1,53 @@
+import type { Abortable } from "node:events";
 import { AuthenticationServiceService as Authentication } from "../build/logcluster/v1/authentication.js";
 import { ignore } from "./async.js";
 import type { Codec } from "./codecs.js";
-import { type ClientOptions, Connection } from "./connection.js";
-import { closed, failure, nonEmpty } from "./errors.js";
+import { ATTEMPT_MS, type ClientOptions, Connection } from "./connection.js";
+import { failure } from "./errors.js";
 import { Producer } from "./producer.js";
 import { type SubscribeOptions, Subscription } from "./subscription.js";
-import { type InputSource, Transactions, type TransactOptions } from "./transactions.js";
-import { type Handler, Worker, type WorkOptions } from "./worker.js";
-
-const CONNECT_MS = 5_000;
+import { type Output, transact } from "./transactions.js";
+import { type Handler, work, type WorkOptions } from "./worker.js";
 
 /**
  * Connects to a cluster, and verifies the credentials. Gives up after about five seconds.
  *
- * @param address `host:port` of a load balancer or of any broker. Several, in an array or separated by
- * commas, are tried in turn.
+ * @param address `host:port` of a load balancer or of any broker. Several, separated by commas, are tried in turn.
  */
-export async function connect(address: string | readonly string[], options: ClientOptions = {}): Promise<Client> {
-  const connection = new Connection(
-    String(address)
-      .trim()
-      .split(/\s*,\s*/),
-    options,
-  );
+export async function connect(address: string, options: ClientOptions = {}): Promise<Client> {
+  if (!/:\d+$/.test(address)) throw failure("InvalidConfig", `the address must be host:port, not "${address}"`);
+  const connection = new Connection(address.split(/\s*,\s*/), options);
+  const deadline = performance.now() + Math.min(ATTEMPT_MS, connection.timeoutMs);
+  // A short attempt leaves time for another broker if the first one is frozen.
+  const limits = { deadline, attemptMs: ATTEMPT_MS / 2, signal: options.signal };
   try {
-    await connection.call(Authentication.whoAmI, () => ({}), {
-      deadline: performance.now() + Math.min(CONNECT_MS, connection.timeoutMs),
-      attemptMs: CONNECT_MS / 2, // Leaves time for another broker if the first one is frozen.
-      signal: options.signal,
-    });
+    await connection.call(Authentication.whoAmI, () => ({}), limits);
+    return new Client(connection);
   } catch (error) {
-    connection.close();
+    connection.channel.lifetime.abort();
     throw error;
   }
-  return new Client(connection, new Transactions(connection, options.transactionalIdPrefix));
 }
 
 /** A connection to a cluster. One client is enough for a process. */
 export class Client implements AsyncDisposable {
   readonly #connection: Connection;
-  readonly #transactions: Transactions;
-  readonly #producers = new Set<AsyncDisposable>();
-  readonly #subscriptions = new Set<InputSource>();
-  readonly #workers = new Set<InputSource>();
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(connection: Connection, transactions: Transactions) {
+  constructor(connection: Connection) {
     this.#connection = connection;
-    this.#transactions = transactions;
   }
 
   /** Returns a producer for an existing topic. Keep it: order and batching apply within one producer. */
   producer<T>(topic: string, codec: Codec<T>): Producer<T> {
-    if (!this.#connection.isOpen) throw closed("client");
-    return new Producer(this.#connection, this.#producers, nonEmpty("topic", topic), checked(codec));
+    return new Producer(this.#connection, topic, codec);
   }
 
   /** Starts to read topics. Resolves when the broker has accepted the subscription. */
-  async subscribe<T>(
-    topics: string | readonly string[],
-    codec: Codec<T>,
-    options: SubscribeOptions = {},
-  ): Promise<Subscription<T>> {
-    if (this.#closing) throw closed("client");
-    return new Subscription(this.#connection, this.#subscriptions, [topics].flat(), checked(codec), options).start();
+  async subscribe<T>(topics: string | string[], codec: Codec<T>, options?: SubscribeOptions): Promise<Subscription<T>> {
+    this.#connection.checkOpen();
+    return new Subscription(this.#connection, [topics].flat(), codec, options ?? {}).start();
   }
 
   /**
@@ -74,54 +57,30 @@ export class Client implements AsyncDisposable {
    * continues through outages, and rejects on a permanent error.
    */
   async work<T>(topic: string, codec: Codec<T>, options: WorkOptions, handler: Handler<T>): Promise<void> {
-    if (this.#closing) throw closed("client");
-    const worker = new Worker(this.#connection, topic, checked(codec), options, handler);
-    this.#workers.add(worker);
-    await worker.done.finally(() => this.#workers.delete(worker));
+    this.#connection.checkOpen();
+    return work(this.#connection, { ...options, topic, codec, handler });
+  }
+
+  /** Writes all of the outputs, or none. After the signal has aborted, the outcome is unknown. */
+  async transact(outputs: Output[], options?: Abortable): Promise<void> {
+    await transact(this.#connection, {}, outputs, options);
   }
 
   /**
-   * Writes the outputs and acknowledges the inputs: all of them, or none.
-   *
-   * @returns `false` if nothing has happened because this client no longer holds an input. After `false`
-   * or an error, unfinished inputs are delivered again.
+   * Stops the workers, commits the subscriptions, flushes the producers, and disconnects. Rejects if a commit
+   * or a send has failed. A handler must not await this, because it would wait for itself.
    */
-  async transact(options: TransactOptions): Promise<boolean> {
-    if (!this.#connection.isOpen) throw closed("client");
-    return this.#transactions.run([...this.#subscriptions, ...this.#workers], options);
-  }
-
-  /**
-   * Stops the workers, commits the subscriptions, flushes the producers, and disconnects. Rejects with the
-   * first failure. A handler must not await this, because it would wait for itself.
-   */
-  close(): Promise<void> {
-    if (this.#closing) return this.#closing.catch(ignore);
-    return (this.#closing = this.#close());
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
-  }
+  readonly close = (): Promise<void> => this.#closing?.catch(ignore) ?? (this.#closing = this.#close());
+  readonly [Symbol.asyncDispose] = this.close;
 
   async #close(): Promise<void> {
-    const errors: unknown[] = [];
-    const closeAll = (resources: Iterable<AsyncDisposable>) =>
-      Promise.all(
-        [...resources].map((each) => each[Symbol.asyncDispose]().then(ignore, (error) => errors.push(error))),
-      );
-    // Handlers and loops may still write, so the readers stop first.
-    await closeAll([...this.#workers, ...this.#subscriptions]);
-    this.#connection.drain();
-    await Promise.all([closeAll(this.#producers), this.#transactions.idle()]);
-    this.#connection.close();
-    for (const error of errors.slice(1)) this.#connection.warn("closing the client", error);
-    if (errors.length > 0) throw errors[0];
+    const closeAll = () => Promise.allSettled([...this.#connection.closers].map((close) => close()));
+    const results = await closeAll();
+    // Handlers could write until now, so a second round follows.
+    this.#connection.isClosed = true;
+    const failures = [...results, ...(await closeAll())].filter((result) => result.status === "rejected");
+    this.#connection.channel.lifetime.abort();
+    for (const { reason } of failures.slice(1)) this.#connection.warn("closing the client", reason);
+    if (failures[0]) throw failures[0].reason;
   }
-}
-
-/** Without this check, a worker in JavaScript that passes `json` for `json()` would reject every job. */
-function checked<T>(codec: Codec<T>): Codec<T> {
-  if (typeof codec?.encode === "function" && typeof codec.decode === "function") return codec;
-  throw failure("InvalidConfig", "a codec is required, such as `json()`, `string` or `bytes`");
 }

@@ -10,16 +10,10 @@ export interface Codec<T> {
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Unchanged bytes. */
-export const bytes: Codec<Uint8Array> = {
-  encode: (value) => value,
-  decode: (data) => data,
-};
+export const bytes: Codec<Uint8Array> = { encode: (value) => value, decode: (data) => data };
 
 /** UTF-8 text. Malformed text is undecodable. */
-export const string: Codec<string> = {
-  encode: (value) => Buffer.from(value),
-  decode: (data) => utf8.decode(data),
-};
+export const string: Codec<string> = { encode: (value) => Buffer.from(value), decode: (data) => utf8.decode(data) };
 
 /**
  * JSON. `json<Order>()` trusts the writers of the topic.

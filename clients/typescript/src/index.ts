@@ -3,11 +3,10 @@
 
 export { type Client, connect } from "./client.js";
 export { bytes, type Codec, json, nullable, string } from "./codecs.js";
-export type { ClientOptions, TlsOptions } from "./connection.js";
-export { type ErrorName, LogClusterError, UndecodableRecordError } from "./errors.js";
-export type { Job } from "./lease.js";
+export type { ClientOptions } from "./connection.js";
+export { LogClusterError } from "./errors.js";
 export type { Producer, SendOptions, SendResult } from "./producer.js";
 export type { Message, RecordOptions } from "./records.js";
-export type { BatchOptions, SubscribeOptions, Subscription } from "./subscription.js";
-export { type Output, output, type TransactOptions } from "./transactions.js";
-export type { Handler, WorkOptions } from "./worker.js";
+export type { SubscribeOptions, Subscription } from "./subscription.js";
+export { type Output, output } from "./transactions.js";
+export type { Handler, Job, WorkOptions } from "./worker.js";

@@ -1,167 +1,118 @@
+import type { Abortable } from "node:events";
 import { ReceiptOutcome } from "../build/logcluster/v1/leases.js";
-import { type QueueReceipt, type ReceiptAction, SettleAction } from "../build/logcluster/v1/messaging.js";
-import { Deferred, handled, ignore } from "./async.js";
-import { describe, failure, integer, milliseconds } from "./errors.js";
-import type { Message } from "./records.js";
-import type { Claim, Outcome } from "./transactions.js";
+import * as wire from "../build/logcluster/v1/messaging.js";
+import { handled, ignore } from "./async.js";
+import type { Connection } from "./connection.js";
+import { describe, failure, int64, integer } from "./errors.js";
+import { type Output, transact } from "./transactions.js";
 
-const {
-  SETTLE_ACTION_ACKNOWLEDGE: ACKNOWLEDGE,
-  SETTLE_ACTION_RETRY: RETRY,
-  SETTLE_ACTION_REJECT: REJECT,
-  SETTLE_ACTION_EXTEND: EXTEND,
-  SETTLE_ACTION_RELEASE: RELEASE,
-} = SettleAction;
-const {
-  RECEIPT_OUTCOME_DONE: DONE,
-  RECEIPT_OUTCOME_FINISHED: FINISHED,
-  RECEIPT_OUTCOME_TOO_LONG: TOO_LONG,
-} = ReceiptOutcome;
-const REASON_LENGTH_MAX = 1_000;
+const expired = (cause?: unknown) => failure("LeaseExpired", "the lease has ended", { cause });
+const alreadySettled = () => handled(Promise.reject(failure("InvalidRequest", "the job is already settled")));
 
 /**
- * A record of a queue. `ack`, `retry` and `reject` override the result of the handler. They resolve when
- * their effect is durable, and reject with `LeaseExpired` if the worker no longer holds the record.
+ * Keeps one record leased until it is settled. The first outcome wins, also over the result of the handler.
+ * The methods resolve when their effect is durable, and reject with `LeaseExpired` if the lease is lost.
  */
-export interface Job<T> extends Message<T> {
-  /** 1 for the first delivery. */
-  readonly deliveryCount: number;
-  /** Aborts if the lease is lost. Another worker may then have the record. */
-  readonly signal: AbortSignal;
-  /** Finishes the job. */
-  ack(): Promise<void>;
-  /** Counts a failure. The job returns after `delayMs`, by default after the queue's backoff. */
-  retry(options?: { delayMs?: number | undefined; reason?: string | undefined }): Promise<void>;
-  /** Gives up on the job. It becomes a dead letter if the queue has them. */
-  reject(reason?: string): Promise<void>;
-  /** Lets the lease last this long from now. Needed only before blocking the event loop. */
-  extend(durationMs: number): Promise<void>;
-}
-
-type Settle = (action: ReceiptAction) => Promise<ReceiptOutcome | undefined>;
-
-/** Keeps one record leased until it is settled. */
 export class Lease {
-  readonly #receipt: QueueReceipt;
-  readonly #leaseMs: number;
-  readonly #settle: Settle;
   readonly #lost = new AbortController();
-  #timers: NodeJS.Timeout[] = [];
-  #lastAction: Promise<unknown> = Promise.resolve();
-  #settlement: Promise<void> | undefined;
-  #transaction: Promise<void> | undefined;
-  #outcome: Outcome | undefined;
-  #extensions = 0;
+  /** Aborts if the lease is lost. Another worker may then have the record. */
+  readonly signal: AbortSignal = this.#lost.signal;
+  readonly #connection: Connection;
+  readonly #receipt: wire.QueueReceipt;
+  readonly #leaseMs: number;
+  #expiresAt = 0;
+  #timer: NodeJS.Timeout | undefined;
+  /** Other actions wait for it, so that it cannot overtake them. */
+  #extension: Promise<void> = Promise.resolve();
+  #outcome: Promise<void> | undefined;
+  #failure: string | undefined;
 
-  constructor(receipt: QueueReceipt, leaseMs: number, settle: Settle) {
+  /** @internal */
+  constructor(connection: Connection, receipt: wire.QueueReceipt, leaseMs: number) {
+    this.#connection = connection;
     this.#receipt = receipt;
     this.#leaseMs = leaseMs;
-    this.#settle = settle;
     this.#schedule(leaseMs);
   }
 
-  get isLost(): boolean {
-    return this.#lost.signal.aborted;
-  }
+  /** Finishes the job. */
+  readonly ack = () => this.#end(wire.SettleAction.SETTLE_ACTION_ACKNOWLEDGE);
 
-  job<T>(message: Message<T>, deliveryCount: number): Job<T> {
-    return {
-      ...message,
-      deliveryCount,
-      signal: this.#lost.signal,
-      ack: () => this.#end(ACKNOWLEDGE),
-      retry: ({ delayMs, reason } = {}) =>
-        this.#end(RETRY, reason, delayMs === undefined ? undefined : milliseconds("delayMs", delayMs)),
-      reject: (reason) => this.reject(reason),
-      extend: (durationMs) => handled(this.#extend(integer("durationMs", Math.ceil(durationMs), 1))),
+  /** Counts a failure. The job returns after `delayMs`, by default after the queue's backoff. */
+  readonly retry = ({ delayMs, reason }: { delayMs?: number | undefined; reason?: string | undefined } = {}) =>
+    this.#end(wire.SettleAction.SETTLE_ACTION_RETRY, reason, int64("delayMs", delayMs));
+
+  /** Gives up on the job. It becomes a dead letter if the queue has them. */
+  readonly reject = (reason?: string) => this.#end(wire.SettleAction.SETTLE_ACTION_REJECT, reason);
+
+  /** Lets the lease last this long from now, up to 12 hours. Needed only before blocking the event loop. */
+  readonly extend = (durationMs: number): Promise<void> =>
+    this.#outcome ? alreadySettled() : this.#extend(integer("durationMs", Math.ceil(durationMs), 1, 12 * 3_600_000));
+
+  /**
+   * Writes the outputs and acknowledges the job: all of it, or nothing.
+   *
+   * @returns `false` if the lease is lost. After that or an error, the job is retried unless the handler settles it.
+   */
+  readonly transact = (outputs: Output[], options?: Abortable): Promise<boolean> => {
+    if (this.#outcome) return alreadySettled();
+    const result = transact(this.#connection, { receipts: [this.#receipt] }, outputs, options);
+    const fail = (error: unknown) => {
+      this.#outcome = undefined;
+      this.#failure = describe(error);
     };
+    this.#outcome = result.then((committed) => (committed ? undefined : fail(expired())), fail);
+    return result;
+  };
+
+  /** @internal Settles the record after its handler has ended, unless the handler has done so. */
+  async finish(reason?: string): Promise<void> {
+    try {
+      await this.#outcome;
+      if (this.#outcome) return await this.#outcome;
+      // A handler that returns after its signal has aborted may not have done its work.
+      this.signal.throwIfAborted();
+      reason ??= this.#failure;
+      await (reason === undefined ? this.ack() : this.retry({ reason }));
+    } finally {
+      await this.#stopExtending();
+    }
   }
 
-  reject(reason?: string): Promise<void> {
-    return this.#end(REJECT, reason);
+  #end(action: wire.SettleAction, reason = "", delayMs?: bigint): Promise<void> {
+    if (this.#outcome) return alreadySettled();
+    const settlement = { action, delayMs, reason: describe(reason).slice(0, 1_000) };
+    return (this.#outcome = handled(this.#stopExtending().then(() => this.#settle(settlement))));
   }
 
-  release(): Promise<void> {
-    return this.#end(RELEASE);
+  #stopExtending(): Promise<void> {
+    return this.#extension.catch(ignore).then(() => clearTimeout(this.#timer));
   }
 
-  /** Settles the record after its handler has ended, unless the handler has done so. */
-  async finish(failureReason?: string): Promise<void> {
-    while (this.#transaction) await this.#transaction;
-    if (this.#settlement) return this.#settlement;
-    // A handler that returns after its signal has aborted may not have done its work.
-    this.#lost.signal.throwIfAborted();
-    if (failureReason === undefined && !this.#outcome) return this.#end(ACKNOWLEDGE);
-    return this.#end(RETRY, failureReason ?? "the transaction has not committed");
-  }
-
-  claim(): Claim[] {
-    if (this.#settlement || this.#transaction) return [];
-    const { promise, resolve } = new Deferred<void>();
-    this.#transaction = promise;
-    const end = (outcome: Outcome) => {
-      this.#transaction = undefined;
-      this.#outcome = outcome;
-      if (outcome === "committed") {
-        this.#settlement ??= promise;
-        this.#unschedule();
-      }
-      resolve();
-    };
-    return [{ count: 1, isLost: this.#outcome === "lost", receipts: [this.#receipt], end }];
-  }
-
-  #end(action: SettleAction, reason = "", delayMs?: bigint): Promise<void> {
-    if (this.#settlement) return handled(Promise.reject(failure("InvalidRequest", "the job is already settled")));
-    this.#unschedule();
-    this.#settlement = this.#send(action, delayMs, describe(reason).slice(0, REASON_LENGTH_MAX)).then((outcome) => {
-      if (outcome !== DONE && outcome !== FINISHED) throw outcome === TOO_LONG ? tooLong() : this.#lose();
-    });
-    return handled(this.#settlement);
-  }
-
-  async #extend(durationMs: number): Promise<void> {
-    if (this.#settlement) throw failure("InvalidRequest", "the job is already settled");
-    this.#lost.signal.throwIfAborted();
-    this.#extensions++;
-    const outcome = await this.#send(EXTEND, BigInt(durationMs)).finally(() => this.#extensions--);
-    if (outcome === TOO_LONG) throw tooLong();
-    if (this.#settlement) return;
-    if (outcome === DONE && !this.isLost) this.#schedule(durationMs);
+  #extend(durationMs: number): Promise<void> {
+    const extension = { action: wire.SettleAction.SETTLE_ACTION_EXTEND, delayMs: BigInt(durationMs), reason: "" };
+    this.#extension = this.#stopExtending()
+      .then(() => this.#settle(extension, this.#expiresAt))
+      .then(() => this.#schedule(durationMs));
     // The job's own transaction may have finished the record.
-    else if (!this.#transaction) throw this.#lose();
+    this.#extension.catch((cause) => (this.#outcome ? undefined : this.#lost.abort(expired(cause))));
+    return this.#extension;
   }
 
-  /** Sends one action at a time, so that an extension cannot overtake a later action. */
-  #send(action: SettleAction, delayMs?: bigint, reason = ""): ReturnType<Settle> {
-    const outcome = this.#lastAction.then(() =>
-      this.#settle({ receipt: this.#receipt.receipt, action, delayMs, reason }),
-    );
-    this.#lastAction = outcome.catch(ignore);
-    return outcome;
+  #schedule(durationMs: number): void {
+    this.#expiresAt = performance.now() + durationMs;
+    // An automatic extension must not shorten an explicit one.
+    const delayMs = durationMs - (2 / 3) * Math.min(durationMs, this.#leaseMs);
+    this.#timer = setTimeout(() => this.#extend(this.#leaseMs), delayMs);
   }
 
-  #schedule(remainingMs: number): void {
-    // An automatic extension must not shorten an explicit one, whether that is confirmed or in flight.
-    const renewInMs = remainingMs - (2 / 3) * Math.min(remainingMs, this.#leaseMs);
-    const renew = () => {
-      if (this.#extensions === 0) this.#extend(this.#leaseMs).catch(ignore);
-    };
-    this.#unschedule();
-    this.#timers = [setInterval(renew, renewInMs), setTimeout(() => this.#lose(), remainingMs)];
+  async #settle(settlement: Omit<wire.ReceiptAction, "receipt">, deadline?: number): Promise<void> {
+    const { group, topic, receipt } = this.#receipt;
+    const request = () => ({ group, topic, actions: [{ receipt, ...settlement }] });
+    const { outcomes } = await this.#connection.call(wire.MessagingServiceService.settle, request, { deadline });
+    const isExtension = settlement.action === wire.SettleAction.SETTLE_ACTION_EXTEND;
+    if (outcomes[0] === ReceiptOutcome.RECEIPT_OUTCOME_FINISHED && !isExtension) return;
+    if (outcomes[0] === ReceiptOutcome.RECEIPT_OUTCOME_TOO_LONG) throw failure("InvalidRequest", "too long a delay");
+    if (outcomes[0] !== ReceiptOutcome.RECEIPT_OUTCOME_DONE) throw expired();
   }
-
-  #unschedule(): void {
-    for (const timer of this.#timers) clearTimeout(timer);
-  }
-
-  #lose(): unknown {
-    this.#unschedule();
-    this.#lost.abort(failure("LeaseExpired", "the lease has ended, and another worker may have the record"));
-    return this.#lost.signal.reason;
-  }
-}
-
-function tooLong(): Error {
-  return failure("InvalidRequest", "a lease cannot last longer than 12 hours");
 }

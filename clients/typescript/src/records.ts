@@ -1,11 +1,9 @@
 import type { OutgoingRecord } from "../build/logcluster/v1/messaging.js";
 import type { Record as StoredRecord } from "../build/logcluster/v1/record.js";
 import type { Codec } from "./codecs.js";
-import { describe, failure, integer, milliseconds, UndecodableRecordError } from "./errors.js";
+import { describe, failure, int64, integer } from "./errors.js";
 
 export const MiB = 2 ** 20;
-const RECORD_BYTES_MAX = 8 * MiB;
-const HEADERS_MAX = 1_000;
 
 /** Strings are stored as UTF-8. */
 type Data = string | Uint8Array | null;
@@ -36,48 +34,36 @@ export interface Message<T> {
 
 /** Validates and copies all fields, so that a record can neither fail a shared call nor change in a retry. */
 export function encode<T>(codec: Codec<T>, value: T, options: RecordOptions & { delayMs?: number }): OutgoingRecord {
-  let record: OutgoingRecord;
   try {
     const { key = null, headers = [], timestamp, partition, delayMs = 0 } = options;
     const pairs = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
-    integer("the number of headers", pairs.length, 0, HEADERS_MAX);
-    record = {
+    integer("the number of headers", pairs.length, 0, 1_000);
+    return {
       key: copy(key),
       value: copy(codec.encode(value)),
       headers: pairs.map(([name, data]) => ({ key: String(name), value: copy(data) })),
-      timestampMs: timestamp === undefined ? undefined : milliseconds("timestamp", timestamp),
-      partition: partition === undefined ? undefined : integer("partition", partition, 0),
-      deliverAtMs: delayMs === 0 ? 0n : BigInt(Date.now()) + milliseconds("delayMs", delayMs),
+      timestampMs: int64("timestamp", timestamp),
+      partition: partition === undefined ? undefined : integer("partition", partition),
+      deliverAtMs: delayMs === 0 ? 0n : BigInt(Date.now()) + int64("delayMs", delayMs)!,
     };
   } catch (cause) {
     throw failure("InvalidRecord", `cannot encode the record: ${describe(cause)}`, { cause });
   }
-  if (sizeOf(record) > RECORD_BYTES_MAX) {
-    throw failure("MessageTooLarge", `the record has ${sizeOf(record)} bytes, and the limit is ${RECORD_BYTES_MAX}`);
-  }
-  return record;
 }
 
-export function decode<T>(
-  codec: Codec<T>,
-  { topic, partition }: { topic: string; partition: number },
-  record: StoredRecord,
-): Message<T> | UndecodableRecordError {
-  const raw = {
-    topic,
-    partition,
-    offset: record.offset,
-    key: record.key ?? null,
-    value: record.value ?? null,
-    headers: record.headers.map(({ key, value }) => [key, value ?? null] as const),
-    timestamp: Number(record.timestampMs ?? -1),
-  };
+export function decode<T>(codec: Codec<T>, topic: string, partition: number, record: StoredRecord): Message<T> {
+  const { offset, key = null, timestampMs = -1 } = record;
+  const headers = record.headers.map(({ key, value }) => [key, value ?? null] as const);
   try {
-    if (raw.value) return { ...raw, value: codec.decode(raw.value) };
-    if (codec.tombstone) return { ...raw, value: codec.tombstone() };
-    throw new TypeError("it is a tombstone, which needs a `nullable` codec");
+    if (!record.value && !codec.tombstone) throw new TypeError("it is a tombstone, which needs a `nullable` codec");
+    const value = record.value ? codec.decode(record.value) : codec.tombstone!();
+    return { topic, partition, offset, key, value, headers, timestamp: Number(timestampMs) };
   } catch (cause) {
-    return new UndecodableRecordError(raw, cause);
+    throw failure("UndecodableRecord", `cannot decode offset ${offset} of ${topic}-${partition}: ${describe(cause)}`, {
+      hint: "Use a codec that accepts the record. A subscription can skip it with `ack()`.",
+      facts: { topic, partition: String(partition), offset: String(offset) },
+      cause,
+    });
   }
 }
 
@@ -88,6 +74,4 @@ export function sizeOf({ key, value, headers }: OutgoingRecord | StoredRecord): 
   return size;
 }
 
-function copy(data: Data): Buffer | undefined {
-  return data === null ? undefined : Buffer.from(data);
-}
+const copy = (data: Data) => (data === null ? undefined : Buffer.from(data));

@@ -1,7 +1,7 @@
 // Cases that the conformance suite cannot provoke with real brokers.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { getEventListeners, once } from "node:events";
+import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -9,7 +9,6 @@ import { promisify } from "node:util";
 import { status } from "@grpc/grpc-js";
 import { ReceiptOutcome } from "../build/logcluster/v1/leases.js";
 import { TransactOutcome } from "../build/logcluster/v1/messaging.js";
-import { Deferred } from "../src/async.js";
 import { bytes, connect, type Handler, json, output, string } from "../src/index.js";
 import { FakeBroker, never, refusal } from "./fake-broker.js";
 
@@ -53,11 +52,8 @@ describe("a client", SUITE, () => {
     for (const mistake of [
       () => connect(unrecognizedLoopback, { user: "a", password: "b" }),
       () => connect(unrecognizedLoopback, { token: () => "a" }),
-      () => connect(address, { user: "a" }),
-      () => connect(address, { tls: { ca: "ca.crt" } }),
       () => connect(""),
-      () => client.subscribe("t", string, { group: "" }),
-      () => client.subscribe("t", string, { partitions: [] }),
+      () => client.subscribe("t", string, { partitions: [2 ** 32] }),
       () => client.work("t", string, { ...GROUP, concurrency: 0 }, () => {}),
       // @ts-expect-error: `json` is not called.
       () => client.work("t", json, GROUP, () => {}),
@@ -68,7 +64,7 @@ describe("a client", SUITE, () => {
   it("names the version that it needs", async () => {
     await using broker = await FakeBroker.start();
     broker.transact.fail({ code: status.UNIMPLEMENTED });
-    await assert.rejects(broker.client.transact({}), { name: "UnsupportedVersion", message: /0\.14/ });
+    await assert.rejects(broker.client.transact([]), { name: "UnsupportedVersion", message: /0\.14/ });
   });
 
   it("honors retry_after_ms, and reconnects only if the broker is at fault", async () => {
@@ -79,7 +75,7 @@ describe("a client", SUITE, () => {
       refusal("NotReady", { retriable: "true" }),
       RESET,
     );
-    await broker.client.transact({});
+    await broker.client.transact([]);
     const { calls } = broker.transact;
     assert.ok(calls[1]!.at - calls[0]!.at > 290);
     assert.deepEqual(
@@ -127,31 +123,22 @@ describe("a producer", SUITE, () => {
     const producer = broker.client.producer("t", json());
     for (const options of [{ partition: 0.5 }, { timestamp: NaN }, { delayMs: -1 }, {}]) producer.send(1, options);
     producer.send(undefined);
-    await assert.rejects(broker.client.close(), { name: "InvalidRecord", message: /^4 sends/ });
+    await assert.rejects(broker.client.close(), { name: "InvalidRecord" });
     assert.deepEqual(broker.sent, [["1"]]);
   });
 
   it("is not ready while 32 MiB are unconfirmed", async () => {
     await using broker = await FakeBroker.start();
-    const opening = new Deferred<never>();
-    broker.open.usual = () => opening.promise;
+    const opening = new AbortController();
+    const opened = once(opening.signal, "abort");
+    broker.open.usual = () => opened.then(() => Promise.reject(opening.signal.reason));
     const producer = broker.client.producer("t", bytes);
     for (let i = 0; i < 32; i++) producer.send(Buffer.alloc(2 ** 20));
     await broker.until(() => broker.open.calls.length > 0);
     await assert.rejects(producer.ready({ signal: AbortSignal.timeout(10) }), { name: "TimeoutError" });
-    opening.reject(refusal("UnknownServerError", { definite: "false" }));
+    opening.abort(refusal("UnknownServerError", { definite: "false" }));
     await producer.ready();
-    await assert.rejects(producer.close(), { definite: true });
-  });
-
-  it("adds one listener to a shared signal, and removes it", async () => {
-    await using broker = await FakeBroker.start();
-    const { signal } = new AbortController();
-    const producer = broker.client.producer("t", string);
-    const sends = Array.from({ length: 20 }, () => producer.send("a", { signal }));
-    assert.equal(getEventListeners(signal, "abort").length, 1);
-    await Promise.all(sends);
-    assert.equal(getEventListeners(signal, "abort").length, 0);
+    await assert.rejects(producer.flush(), { definite: true });
   });
 });
 
@@ -209,14 +196,36 @@ describe("a subscription", SUITE, () => {
     await using broker = await FakeBroker.start();
     broker.log = ["0", "{", null, "3"];
     const strict = await broker.client.subscribe("t", json());
-    assert.equal((await strict.receiveBatch())?.length, 1);
+    assert.equal((await strict.receive())?.length, 1);
     for (let i = 0; i < 2; i++) await assert.rejects(strict.receive(), /offset 1 of t-0/);
-    const skipped: bigint[] = [];
-    const lenient = await broker.client.subscribe("t", json(), {
-      onUndecodable: ({ record }) => skipped.push(record.offset),
-    });
-    await lenient.receive();
-    assert.deepEqual([(await lenient.receive())?.value, skipped], [3, [1n, 2n]]);
+    strict.ack();
+    await assert.rejects(strict.batches().next(), /tombstone/);
+    strict.ack();
+    assert.equal((await strict.receive())?.[0]?.value, 3);
+  });
+
+  it("keeps its stream when another call is cancelled", async () => {
+    await using broker = await FakeBroker.start();
+    await broker.client.subscribe("t", string);
+    const stop = new AbortController();
+    const working = broker.client.work("t", string, { ...GROUP, signal: stop.signal }, () => {});
+    await broker.until(() => broker.receive.calls.length > 0);
+    stop.abort();
+    await working;
+    await broker.client.transact([]);
+    assert.equal(broker.transact.calls[0]!.peer, broker.receive.calls[0]!.peer);
+  });
+
+  it("warns while it reconnects for longer than the timeout", async () => {
+    const stop = new AbortController();
+    await using broker = await FakeBroker.start({ timeoutMs: 4_000, onWarning: (warning) => stop.abort(warning) });
+    broker.log = [];
+    const subscription = await broker.client.subscribe("t", string, { signal: stop.signal });
+    broker.streamRefusal = refusal("Overloaded", { retriable: "true" });
+    broker.stream.fail(RESET);
+    assert.equal(await subscription.receive(), undefined);
+    assert.match(stop.signal.reason.message, /still retrying: Overloaded/);
+    assert.ok(broker.streams.length < 60);
   });
 
   it("refuses a second reader", async () => {
@@ -231,14 +240,15 @@ describe("a subscription", SUITE, () => {
 });
 
 describe("a transaction", SUITE, () => {
-  it("cannot commit past an earlier input whose transaction has failed", async () => {
+  it("withholds its input if it fails, and can be replaced by another", async () => {
     await using broker = await FakeBroker.start();
     const subscription = await broker.client.subscribe("t", string, GROUP);
-    const [first, second, third] = (await subscription.receiveBatch())!;
-    assert.ok(await broker.client.transact({ inputs: [first!] }));
-    await assert.rejects(broker.client.transact({ inputs: [second!], outputs: [output("u", json(), 1n)] }));
-    assert.equal(await broker.client.transact({ inputs: [third!] }), false);
-    assert.equal((await subscription.receive())?.offset, 1n);
+    for (let i = 0; i < 2; i++) {
+      assert.equal((await subscription.receive(2))?.[0]?.offset, 0n);
+      await assert.rejects(subscription.transact([output("u", json(), 1n)]), { name: "InvalidRecord" });
+    }
+    assert.ok(await subscription.transact([]));
+    assert.equal((await subscription.receive())?.[0]?.offset, 2n);
   });
 
   it("holds back the next record, even if it is not awaited", async () => {
@@ -247,18 +257,20 @@ describe("a transaction", SUITE, () => {
       sleep(100).then(() => ({ outcome: TransactOutcome.TRANSACT_OUTCOME_COMMITTED })),
     );
     const subscription = await broker.client.subscribe("t", string, GROUP);
-    void broker.client.transact({ inputs: [(await subscription.receive())!] });
-    assert.equal((await subscription.receive())?.offset, 1n);
+    await subscription.receive(1);
+    void subscription.transact([]);
+    assert.equal((await subscription.receive())?.[0]?.offset, 1n);
   });
 
   it("reuses neither the inputs nor the token after an unknown outcome", async () => {
     await using broker = await FakeBroker.start();
-    const inputs = (await (await broker.client.subscribe("t", string, GROUP)).receiveBatch())!;
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    await subscription.receive();
     broker.transact.replies.push(() => ({ token: Buffer.from("a"), outcome: TransactOutcome.TRANSACT_OUTCOME_REPEAT }));
     broker.transact.fail({ code: status.UNKNOWN });
-    await assert.rejects(broker.client.transact({ inputs }), { definite: false });
-    assert.equal(await broker.client.transact({ inputs }), false);
-    await broker.client.transact({});
+    await assert.rejects(subscription.transact([]), { definite: false });
+    await assert.rejects(subscription.transact([]), { name: "InvalidRequest" });
+    await broker.client.transact([]);
     assert.deepEqual(
       broker.transact.calls.map(({ token, acknowledgements }) => `${token}:${acknowledgements.length}`),
       [":3", "a:3", ":0"],
@@ -310,12 +322,12 @@ describe("a worker", SUITE, () => {
     assert.deepEqual(broker.settled, ["REJECT no"]);
   });
 
-  it("releases jobs that it has not started when it stops", async () => {
+  it("retries a job whose transaction has failed, unless the handler settles it", async () => {
     await using broker = await FakeBroker.start();
-    const stop = new AbortController();
-    broker.receive.replies.push(() => ({ leases: [lease, lease, lease], leaseMs: 60_000 }));
-    await broker.client.work("t", string, { ...GROUP, concurrency: 3, signal: stop.signal }, () => stop.abort());
-    assert.deepEqual([broker.settled.sort(), broker.settle.calls.length], [["ACKNOWLEDGE", "RELEASE", "RELEASE"], 1]);
+    broker.transact.fail(refusal("DiskFull"), refusal("DiskFull"));
+    await workOnce(broker, 60_000, (job) => void job.transact([]));
+    await workOnce(broker, 60_000, (job) => job.transact([]).catch(() => job.reject("no")));
+    assert.deepEqual(broker.settled, ["RETRY DiskFull: refused", "REJECT no"]);
   });
 
   it("lets a running handler send while the client closes", async () => {
@@ -323,8 +335,9 @@ describe("a worker", SUITE, () => {
     await workOnce(broker, 60_000, async () => {
       void broker.client.close();
       await sleep(10);
-      await broker.client.producer("u", string).send("a");
+      void broker.client.producer("u", string).send("a");
     });
+    await broker.client.close();
     assert.deepEqual([broker.sent, broker.settled], [[["a"]], ["ACKNOWLEDGE"]]);
   });
 });

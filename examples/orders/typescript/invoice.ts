@@ -6,5 +6,5 @@ process.once("SIGINT", () => client.close());
 const orders = await client.subscribe("orders", json<{ id: number }>(), { group: "invoicing" });
 for await (const inputs of orders.batches()) {
   const outputs = inputs.map(({ key, value }) => output("invoices", json(), { order: value.id }, { key }));
-  await client.transact({ inputs, outputs });
+  await orders.transact(outputs);
 }

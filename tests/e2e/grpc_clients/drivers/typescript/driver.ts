@@ -16,12 +16,11 @@ import {
   type SendOptions,
   string,
   type Subscription,
-  UndecodableRecordError,
 } from "@logcluster/grpc";
 
 type Request = Record<string, any>;
-type Reader = { subscription: Subscription<unknown>; current?: Message<unknown>[]; close(): Promise<void> };
-type Running = { current: [Job<unknown>]; resolve(): void; reject(error: Error): void };
+type Reader = { subscription: Subscription<unknown>; stop: AbortController; close(): Promise<void> };
+type Running = { job: Job<unknown>; resolve(): void; reject(error: Error): void };
 type Worker = { started: AsyncIterator<Running>; done: Promise<void>; close(): Promise<void> };
 
 const objects = new Map<number, any>();
@@ -53,13 +52,13 @@ function incoming({ topic, partition, offset, key, value, headers, timestamp }: 
 
 function failed(error: unknown) {
   if (!(error instanceof LogClusterError)) return { error: { message: String(error) } };
-  const { partition, offset } = error instanceof UndecodableRecordError ? error.record : {};
+  const [partition, offset] = [error.facts.partition, error.facts.offset].map((fact) => fact && Number(fact));
   const { name, message, code, hint, retriable, definite } = error;
   return { error: { name, message, code, hint, retriable, definite, partition, offset } };
 }
 
 function startOf({ latest, offset, timestamp_ms }: Request) {
-  if (offset != null) return { offset };
+  if (offset != null) return BigInt(offset);
   if (timestamp_ms != null) return new Date(timestamp_ms);
   return latest ? "latest" : undefined;
 }
@@ -73,23 +72,22 @@ const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSigna
     objects.set(request.id, client.producer(request.topic, codecOf(request)));
   },
   async send(producer: Producer<unknown>, { records, wait = true }, signal) {
-    const results = (records as Request[]).map((each) =>
-      producer.send(each.value ?? null, { ...optionsOf(each), signal }).catch(failed),
-    );
-    return wait ? Promise.all(results) : producer.ready({ signal });
+    const results = records.map((each: Request) => producer.send(each.value ?? null, optionsOf(each)).catch(failed));
+    if (!wait) return producer.ready({ signal });
+    await producer.flush({ signal }).catch(() => signal.throwIfAborted()); // The results have the failures.
+    return Promise.all(results);
   },
   flush: (producer: Producer<unknown>) => producer.flush(),
   async subscribe(client: Client, request) {
     const { id, topic, group, partitions, max_unacknowledged: maxUnacknowledged } = request;
-    const options = { group, partitions, maxUnacknowledged, start: startOf(request) } as const;
+    const stop = new AbortController();
+    const options = { group, partitions, maxUnacknowledged, start: startOf(request), signal: stop.signal } as const;
     const subscription = await client.subscribe(topic, codecOf(request), options);
-    objects.set(id, { subscription, close: () => subscription.close() } satisfies Reader);
+    objects.set(id, { subscription, stop, close: () => subscription.close() } satisfies Reader);
   },
-  async next(reader: Reader, { batch }, signal) {
-    const { subscription } = reader;
-    const received = await (batch ? subscription.receiveBatch({ signal }) : subscription.receive({ signal }));
-    reader.current = received && [received].flat();
-    return reader.current?.map(incoming);
+  async next({ subscription, stop }: Reader, { batch }, signal) {
+    signal.onabort = () => stop.abort();
+    return (await subscription.receive(batch ? undefined : 1))?.map(incoming);
   },
   ack: ({ subscription }: Reader) => subscription.ack(),
   work(client: Client, request) {
@@ -97,7 +95,7 @@ const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSigna
     const stop = new AbortController();
     const started = new Readable({ objectMode: true, read() {} });
     const handler = (job: Job<unknown>) =>
-      new Promise<void>((resolve, reject) => started.push({ current: [job], resolve, reject } satisfies Running));
+      new Promise<void>((resolve, reject) => started.push({ job, resolve, reject } satisfies Running));
     const done = client.work(topic, codecOf(request), { group, concurrency, leaseMs, signal: stop.signal }, handler);
     void Promise.allSettled([done]).then(() => started.push(null));
     const close = () => {
@@ -110,23 +108,24 @@ const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSigna
     const next = await worker.started.next();
     if (next.done) return worker.done;
     objects.set(id, next.value);
-    const [job] = next.value.current;
+    const { job } = next.value;
     return { ...incoming(job), delivery_count: job.deliveryCount };
   },
-  settle({ current: [job] }: Running, { action, delay_ms: delayMs, reason }) {
+  settle({ job }: Running, { action, delay_ms: delayMs, reason }) {
     if (action === "ack") return job.ack();
     if (action === "retry") return job.retry({ delayMs, reason });
     return action === "reject" ? job.reject(reason) : job.extend(delayMs);
   },
   finish: ({ resolve, reject }: Running, { fail }) => (fail ? reject(new Error(fail)) : resolve()),
-  lost: ({ current: [job] }: Running) => job.signal.aborted,
-  transact: (client: Client, { inputs = [], outputs = [] }) =>
-    client.transact({
-      inputs: inputs.flatMap((id: number) => objects.get(id).current),
-      outputs: outputs.map((each: Request) => output(each.topic, codecOf({}), each.value ?? null, optionsOf(each))),
-    }),
+  lost: ({ job }: Running) => job.signal.aborted,
+  transact(client: Client, { inputs = [], outputs = [] }) {
+    const all = outputs.map((each: Request) => output(each.topic, codecOf({}), each.value ?? null, optionsOf(each)));
+    if (inputs.length === 0) return client.transact(all).then(() => true);
+    const { job, subscription } = objects.get(inputs[0]);
+    return (job ?? subscription).transact(all);
+  },
   cancel: (_, { on }) => running.get(on)?.abort(),
-  close: (target) => target.close(),
+  close: (target) => (target.close ? target.close() : target.flush()), // A producer has nothing to release.
 };
 
 async function respond(request: Request): Promise<void> {
