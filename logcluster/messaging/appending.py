@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from logcluster.broker.forwarding import find_leader
+from logcluster.broker.requests.typed_records import RECORD_COST
 from logcluster.client.sending import produce_requests
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.replication.producer_state import advance_sequence
@@ -20,8 +21,9 @@ from logcluster.model.backoff import Backoff
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, RequestTimedOut, UnknownTopicId
 from logcluster.model.ids import Endpoint
-from logcluster.model.limits import KIB
-from logcluster.record.compression import Compression
+from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
+from logcluster.record.builder import BatchBuilder
+from logcluster.record.compression import Compression, codec_for_topic
 from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
@@ -55,6 +57,7 @@ class Appender:
         self.sequences = dict(sequences)
         self.throttle_ms = 0
         self._backend, self._topic, self._writer, self._deadline_ms = backend, topic, writer, deadline_ms
+        self._codec = codec_for_topic(topic.settings.compression_type)
         self._pending: dict[int, deque[Batch]] = {}
 
     async def append(self, batches: Mapping[int, Sequence[Batch]]) -> None:
@@ -98,14 +101,14 @@ class Appender:
         epochs, parts = self._leader_epochs(image, batches), []
         for batch, epoch in zip(batches, epochs, strict=True):
             place = produce_requests.encode_place(topic.name, batch.partition, epoch, topic.topic_id)
-            parts += produce_requests.encode_partition(place, await self._encode(batch))
+            batch.encoded = batch.encoded or await self._encode(batch)
+            parts += produce_requests.encode_partition(place, batch.encoded)
         timeout_ms = max(1, self._remaining_ms())
         parts.append(produce_requests.encode_rest(data_pb2.ACKS_ALL, timeout_ms, writer.transactional_id))
         try:
             channel = self._backend.channels(writer.caller).channel(endpoint)
             produce = channel.unary_unary(produce_requests.METHOD, b"".join, data_pb2.ProduceResponse.FromString)
             call = produce(parts, timeout=(timeout_ms + _RESPONSE_MS) / 1000)
-            del parts
             response = await self._backend.response(
                 call, unless=lambda new: self._leader_epochs(new, batches) != epochs
             )
@@ -121,8 +124,10 @@ class Appender:
                 self._stored(batch, ack.base_offset)
 
     async def _encode(self, batch: Batch) -> Sequence[bytes]:
-        builder, writer = batch.builder, self._writer
-        assert builder is not None
+        await self._backend.turns.begin(_BATCH_COST + RECORD_COST * len(batch.records))
+        builder, writer = BatchBuilder(compression=self._codec, size_bytes_max=BATCH_SIZE_BYTES_MAX), self._writer
+        builder.fill(batch.records)
+        batch.records = []
         build = partial(
             builder.build_parts,
             producer_id=writer.producer_id,
@@ -132,12 +137,11 @@ class Appender:
         )
         if builder.compression is not Compression.NONE and builder.size_bytes > _COMPRESSED_INLINE_BYTES_MAX:
             return await self._backend.disk.run(build)
-        await self._backend.turns.begin(_BATCH_COST + builder.size_bytes // KIB)
         return build()
 
     def _stored(self, batch: Batch, base_offset: int) -> None:
         partition = batch.partition
-        batch.is_stored, batch.base_offset, batch.error, batch.builder = True, base_offset, None, None
+        batch.is_stored, batch.base_offset, batch.error, batch.encoded = True, base_offset, None, ()
         self.sequences[partition] = advance_sequence(self.sequences.get(partition, 0), len(batch.indexes))
         self._pending[partition].popleft()
         if not self._pending[partition]:

@@ -6,7 +6,7 @@ result. Sizes are therefore upper bounds, which do not depend on timestamps or c
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -22,7 +22,6 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.limits import (
-    BATCH_SIZE_BYTES_MAX,
     HEADERS_PER_RECORD_MAX,
     KIB,
     MIB,
@@ -31,8 +30,7 @@ from logcluster.model.limits import (
     SCHEDULES_PER_REQUEST_MAX,
 )
 from logcluster.model.steps import STEP_COST_MAX, Steps
-from logcluster.record.builder import BatchBuilder, Headers
-from logcluster.record.compression import Compression
+from logcluster.record.builder import Headers, Record
 from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord
 
@@ -47,13 +45,15 @@ _HEADER_OVERHEAD_BYTES: Final = 12
 
 @dataclass(slots=True, eq=False)
 class Batch:
-    """Records that are stored together, and their outcome. Delayed records have no `builder`."""
+    """Records that are stored together, and their outcome."""
 
     partition: int
-    builder: BatchBuilder | None
     room_bytes: int
     indexes: list[int] = field(default_factory=list)
     """The positions of the records in the call."""
+    records: list[Record] = field(default_factory=list)
+    """Empty once they are `encoded`, and for delayed records."""
+    encoded: Sequence[bytes] = ()
     base_offset: int = -1
     is_stored: bool = False
     error: LogClusterError | None = None
@@ -78,89 +78,92 @@ def check_count(count: int) -> None:
         raise InvalidRequest(f"a call can have at most {RECORDS_MAX:,} records, not {count:,}")
 
 
-def pack(
-    records: Sequence[OutgoingRecord], layout: Layout, *, codec: Compression, now_ms: int, batches_max: int
-) -> Steps[Packing]:
+def pack(records: Sequence[OutgoingRecord], layout: Layout, *, now_ms: int, batches_max: int) -> Steps[Packing]:
     """Pack records until `layout.call_bytes_max` is reached, or a partition would need more than `batches_max`."""
-    packer = _Packer(layout, codec, now_ms, batches_max)
+    packer, remaining = _Packer(layout, now_ms, batches_max), enumerate(records)
     packing = packer.packing
-    for index, record in enumerate(records):
-        try:
-            if not packer.add(index, record):
-                break
-        except LogClusterError as error:
-            packing.invalid[index] = error.with_traceback(None)
-        packing.count += 1
-        if packer.size_bytes >= layout.call_bytes_max:
-            break
-        if packer.cost >= STEP_COST_MAX:
-            yield packer.cost
-            packer.cost = 0
+    packing.count = len(records)
+    while packer.step(remaining):
+        yield STEP_COST_MAX
     return packing
 
 
 class _Packer:
-    def __init__(self, layout: Layout, codec: Compression, now_ms: int, batches_max: int) -> None:
+    def __init__(self, layout: Layout, now_ms: int, batches_max: int) -> None:
         self.packing = Packing()
-        self.size_bytes = self.cost = 0
-        self._layout, self._codec, self._now_ms, self._batches_max = layout, codec, now_ms, batches_max
-        self._hash = key_hash_of(layout.partitioner)
-        self._record_bytes_max = layout.batch_bytes_max - HEADER_SIZE_BYTES
+        self._layout, self._now_ms, self._batches_max = layout, now_ms, batches_max
+        self._room_bytes = max(1, layout.call_bytes_max)
         self._batch_bytes = min(layout.batch_bytes_max, BATCH_SIZE_BYTES) - HEADER_SIZE_BYTES
+        self._open: dict[int, Batch] = {}
         self._keyless_turn = self._keyless_bytes = 0
 
-    def add(self, index: int, record: OutgoingRecord) -> bool:
-        """Return False if the record belongs in the next call. Raises the error of an invalid record."""
-        has = record.HasField
-        key: bytes | None
-        value: bytes | None
-        key, value = record.key, record.value
-        size_bytes = _RECORD_OVERHEAD_BYTES + len(key) + len(value)
-        self.cost += RECORD_COST + len(key) // 8 + size_bytes // KIB
-        if not key and not has("key"):
-            key = None
-        if not value and not has("value"):
-            value = None
-        headers: Headers = ()
-        if record.headers:
-            headers = _headers_of(record)
-            size_bytes += sum(_HEADER_OVERHEAD_BYTES + len(name.encode()) + len(data or b"") for name, data in headers)
-            self.cost += HEADER_COST * len(headers)
-        if size_bytes > self._record_bytes_max:
-            raise _too_large(size_bytes + HEADER_SIZE_BYTES, self._layout.batch_bytes_max, "`max.message.bytes`")
-        partition = self._partition_of(key, record.partition if has("partition") else None, size_bytes)
-        self.size_bytes += size_bytes
-        if record.deliver_at_ms:
-            batch = self._delayed_batch(record, partition, size_bytes)
-        else:
-            timestamp_ms = record.timestamp_ms if has("timestamp_ms") else self._now_ms
-            if timestamp_ms < 0:
-                raise InvalidTimestamp("the timestamp is negative")
-            batches = self.packing.batches.setdefault(partition, [])
-            if not batches or batches[-1].room_bytes < size_bytes:
-                if len(batches) == self._batches_max:
-                    return False
-                builder = BatchBuilder(compression=self._codec, size_bytes_max=BATCH_SIZE_BYTES_MAX)
-                batches.append(Batch(partition, builder, self._batch_bytes))
-            batch = batches[-1]
-            assert batch.builder is not None
-            batch.builder.append(timestamp_ms, key, value, headers)
-        batch.room_bytes -= size_bytes
-        batch.indexes.append(index)
-        return True
+    def step(self, records: Iterator[tuple[int, OutgoingRecord]]) -> bool:
+        """Pack some records, and return whether to continue. The common case is inline, because calls are costly."""
+        layout, open_batches, now_ms, cost = self._layout, self._open, self._now_ms, 0
+        key_hash, partition_count = key_hash_of(layout.partitioner), layout.partition_count
+        record_bytes_max = layout.batch_bytes_max - HEADER_SIZE_BYTES
+        has = OutgoingRecord.HasField
+        no_headers: Headers = []
+        for index, record in records:
+            if self._room_bytes <= 0:
+                return self._end_before(index)
+            key, value, headers = record.key, record.value, no_headers
+            key_bytes = len(key)
+            size_bytes = _RECORD_OVERHEAD_BYTES + key_bytes + len(value)
+            try:
+                if record.headers:
+                    headers, header_bytes = _headers_of(record)
+                    size_bytes += header_bytes
+                    cost += HEADER_COST * len(headers)
+                if size_bytes > record_bytes_max:
+                    raise _too_large(size_bytes + HEADER_SIZE_BYTES, layout.batch_bytes_max, "`max.message.bytes`")
+                has_key = key_bytes > 0 or has(record, "key")
+                if has_key and key_bytes <= HASHED_KEY_SIZE_BYTES_MAX and not has(record, "partition"):
+                    partition = key_hash(key) % partition_count
+                else:
+                    partition = self._unhashed_partition(record, has_key, size_bytes)
+                self._room_bytes -= size_bytes
+                batch: Batch | None
+                if record.deliver_at_ms:
+                    batch = self._delayed_batch(record, partition, size_bytes)
+                else:
+                    timestamp_ms = _timestamp_of(record) if has(record, "timestamp_ms") else now_ms
+                    batch = open_batches.get(partition)
+                    if (batch is None or batch.room_bytes < size_bytes) and not (batch := self._next_batch(partition)):
+                        return self._end_before(index)
+                    stored_value = value if value or has(record, "value") else None
+                    batch.records.append((timestamp_ms, key if has_key else None, stored_value, headers))
+                batch.room_bytes -= size_bytes
+                batch.indexes.append(index)
+            except LogClusterError as error:
+                self.packing.invalid[index] = error.with_traceback(None)
+            cost += RECORD_COST + key_bytes // 8
+            if cost >= STEP_COST_MAX:
+                return True
+        return False
 
-    def _partition_of(self, key: bytes | None, requested: int | None, size_bytes: int) -> int:
+    def _end_before(self, index: int) -> bool:
+        self.packing.count = index
+        return False
+
+    def _next_batch(self, partition: int) -> Batch | None:
+        batches = self.packing.batches.setdefault(partition, [])
+        if len(batches) == self._batches_max:
+            return None
+        batch = self._open[partition] = Batch(partition, self._batch_bytes)
+        batches.append(batch)
+        return batch
+
+    def _unhashed_partition(self, record: OutgoingRecord, has_key: bool, size_bytes: int) -> int:
         layout = self._layout
-        if key is None and layout.requires_key:
+        if layout.requires_key and not has_key:
             raise InvalidRecord("a record for a compacted topic must have a key", requires_key=True)
-        if requested is not None:
-            if not 0 <= requested < layout.partition_count:
+        if record.HasField("partition"):
+            if not 0 <= record.partition < layout.partition_count:
                 raise UnknownTopicOrPartition(f"the topic has only the partitions 0 to {layout.partition_count - 1}")
-            return requested
-        if key is not None:
-            if len(key) > HASHED_KEY_SIZE_BYTES_MAX:
-                raise InvalidRecord(f"a key of more than {HASHED_KEY_SIZE_BYTES_MAX:,} bytes needs a partition")
-            return self._hash(key) % layout.partition_count
+            return record.partition
+        if has_key:
+            raise InvalidRecord(f"a key of more than {HASHED_KEY_SIZE_BYTES_MAX:,} bytes needs a partition")
         if self._keyless_bytes and self._keyless_bytes + size_bytes > self._batch_bytes:
             self._keyless_turn, self._keyless_bytes = (self._keyless_turn + 1) % len(layout.keyless_partitions), 0
         self._keyless_bytes += size_bytes
@@ -176,14 +179,21 @@ class _Packer:
             raise _too_large(size_bytes, SCHEDULED_SIZE_BYTES_MAX, "the limit for delayed records")
         batches = self.packing.delayed.setdefault(partition, [])
         if not batches or batches[-1].room_bytes < size_bytes or len(batches[-1].indexes) == SCHEDULES_PER_REQUEST_MAX:
-            batches.append(Batch(partition, None, SCHEDULED_SIZE_BYTES_MAX))
+            batches.append(Batch(partition, SCHEDULED_SIZE_BYTES_MAX))
         return batches[-1]
 
 
-def _headers_of(record: OutgoingRecord) -> Headers:
+def _timestamp_of(record: OutgoingRecord) -> int:
+    if record.timestamp_ms < 0:
+        raise InvalidTimestamp("the timestamp is negative")
+    return record.timestamp_ms
+
+
+def _headers_of(record: OutgoingRecord) -> tuple[Headers, int]:
     if len(record.headers) > HEADERS_PER_RECORD_MAX:
         raise InvalidRecord(f"a record can have at most {HEADERS_PER_RECORD_MAX:,} headers")
-    return [(header.key, header.value if header.HasField("value") else None) for header in record.headers]
+    headers = [(header.key, header.value if header.HasField("value") else None) for header in record.headers]
+    return headers, sum(_HEADER_OVERHEAD_BYTES + len(name.encode()) + len(data or b"") for name, data in headers)
 
 
 def _too_large(size_bytes: int, size_bytes_max: int, limit: str) -> MessageTooLarge:

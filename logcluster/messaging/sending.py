@@ -31,7 +31,6 @@ from logcluster.messaging.batches import BATCH_SIZE_BYTES, Batch, Packing, check
 from logcluster.model.caller import Caller
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, RequestTimedOut, UnknownTopicId
 from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED
-from logcluster.record.compression import codec_for_topic
 from logcluster.runtime.fan_out import fan_out, together
 from logcluster.runtime.step_runner import run_in_turns
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, schedules_pb2
@@ -83,8 +82,8 @@ class Sending:
         if token.layout.topic_id != topic.topic_id:
             raise UnknownTopicId(f"topic {topic.name!r} was deleted and created again during the call")
 
-        codec, now_ms = codec_for_topic(topic.settings.compression_type), stamp_ms(backend.clock)
-        steps = pack(request.records, token.layout, codec=codec, now_ms=now_ms, batches_max=PRODUCER_BATCHES_REMEMBERED)
+        now_ms = stamp_ms(backend.clock)
+        steps = pack(request.records, token.layout, now_ms=now_ms, batches_max=PRODUCER_BATCHES_REMEMBERED)
         packing = await run_in_turns(steps, backend.turns)
         writer = Writer(caller, token.producer_id, token.producer_epoch)
         appender = Appender(backend, topic, writer, token.sequences, deadline_ms=deadline_ms)

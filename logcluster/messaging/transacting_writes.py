@@ -24,7 +24,6 @@ from logcluster.model.backoff import Backoff
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.steps import Steps
-from logcluster.record.compression import codec_for_topic
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.step_runner import run_in_turns
 from logcluster.wire.gen.logcluster.v1 import groups_pb2, messaging_pb2 as pb
@@ -136,8 +135,8 @@ class Writes:
         # One partition keeps keyless records in order. Every broker chooses the same, so duplicates are recognized.
         keyless = (token.producer_id + token.producer_epoch) % len(topic.partitions)
         layout = layout_of(topic, rotation=0, call_bytes_max=sys.maxsize)._replace(keyless_partitions=(keyless,))
-        codec, now_ms = codec_for_topic(topic.settings.compression_type), stamp_ms(backend.clock)
-        steps = pack(records, layout, codec=codec, now_ms=now_ms, batches_max=RECORDS_MAX)
+        now_ms = stamp_ms(backend.clock)
+        steps = pack(records, layout, now_ms=now_ms, batches_max=RECORDS_MAX)
         packing = await run_in_turns(steps, backend.turns)
         for index, error in packing.invalid.items():
             raise type(error)(f"record {index} for topic {name!r}: {error.message}", hint=error.hint, **error.facts)

@@ -156,6 +156,14 @@ class BatchBuilder:
         self.record_count = count + 1
         return True
 
+    def fill(self, records: Sequence[Record]) -> None:
+        """Put records into an empty batch at once. They must be valid, fit, and have their headers in lists."""
+        timestamps, *columns = zip(*records, strict=True)
+        if self.record_count or not all(map(self._append, range(len(records)), timestamps, *columns)):
+            raise InvariantViolation("the records must fit into an empty batch")
+        self._base_timestamp_ms, self._max_timestamp_ms = timestamps[0], max(timestamps)
+        self.record_count = len(records)
+
     def _check_first(
         self, timestamp_ms: int, key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]
     ) -> None:

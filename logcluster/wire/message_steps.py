@@ -24,6 +24,7 @@ AT_ONCE_SIZE_BYTES_MAX: Final = 64 * KIB
 FIELD_COST: Final = 2
 """Of finding the end of a field."""
 _UNDIVIDED_SIZE_BYTES_MAX: Final = 16 * KIB
+_RUN_ENTRIES_MAX: Final = 64
 _BYTES_PER_LOOK: Final = 6
 """Of messages as small as they can be."""
 
@@ -101,7 +102,7 @@ class MessageSteps:
         while position < end:
             before = position
             number, body, position = next_field(data, position, end)
-            self._count_field()
+            self._count_fields(1)
             field = fields.get(number)
             if field is not None:
                 if position - body > _UNDIVIDED_SIZE_BYTES_MAX:
@@ -109,6 +110,7 @@ class MessageSteps:
                     yield from self._merge(_part(message, field), body, position)
                     start = position
                 else:
+                    position = self._skip_run(data[before], position, end)
                     self._cost += (position - body) // _BYTES_PER_LOOK
             if self._cost >= STEP_COST_MAX:
                 message.MergeFromString(bytes(data[start:position]))
@@ -117,9 +119,25 @@ class MessageSteps:
                 self._cost = 0
         message.MergeFromString(bytes(data[start:end]))
 
-    def _count_field(self) -> None:
-        self._cost += FIELD_COST
-        self._field_count += 1
+    def _skip_run(self, tag: int, position: int, end: int) -> int:
+        """Skip up to a step's worth of further small entries of a list, at a fraction of the cost of `next_field`."""
+        if tag >= 0x80 or tag & 7 != _SIZED:
+            return position
+        data, count = self._data, 0
+        stop = min(end - 2, position + (STEP_COST_MAX - self._cost) * _BYTES_PER_LOOK)
+        while position < stop and data[position] == tag and count < _RUN_ENTRIES_MAX:
+            low, high = data[position + 1], data[position + 2]
+            after = position + (2 + low if low < 0x80 else 3 + low - 0x80 + (high << 7))
+            if low & high & 0x80 or after > end:  # a size of more than two bytes, or a truncated entry
+                break
+            position = after
+            count += 1
+        self._count_fields(count)
+        return position
+
+    def _count_fields(self, count: int) -> None:
+        self._cost += FIELD_COST * count
+        self._field_count += count
         if self._field_count > MESSAGE_FIELDS_MAX:
             raise InvalidRequest(
                 f"a request must not have more than {MESSAGE_FIELDS_MAX} fields", field_count_max=MESSAGE_FIELDS_MAX
