@@ -1,69 +1,48 @@
 package logcluster.client;
 
+import static com.fasterxml.jackson.databind.DeserializationFeature.ACCEPT_FLOAT_AS_INT;
+import static com.fasterxml.jackson.databind.DeserializationFeature.FAIL_ON_TRAILING_TOKENS;
+import static com.fasterxml.jackson.databind.DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES;
+import static com.fasterxml.jackson.databind.SerializationFeature.WRITE_DATES_AS_TIMESTAMPS;
+import static com.fasterxml.jackson.databind.SerializationFeature.WRITE_DURATIONS_AS_TIMESTAMPS;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.datatype.jsr310.JavaTimeModule;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 
 /**
- * Converts values to and from bytes. A codec must be thread-safe. It is not called for tombstones.
- *
- * @param <T> the type of the values
+ * Converts values to and from bytes, as in {@code new Codec<>(Order::toByteArray,
+ * Order::parseFrom)}. Both functions must be thread-safe. They are not called for tombstones.
  */
-public interface Codec<T> {
-  /** Returns the bytes to store. The client copies them. */
-  byte[] encode(T value) throws IOException;
+public record Codec<T>(Conversion<T, byte[]> encoder, Conversion<byte[], T> decoder) {
+  /** One direction of a codec. */
+  public interface Conversion<A, B> {
+    B apply(A input) throws IOException;
+  }
 
-  /** Returns the value of stored bytes. The codec may keep the array. */
-  T decode(byte[] bytes) throws IOException;
+  private static final ObjectMapper JSON =
+      new ObjectMapper()
+          .registerModule(new JavaTimeModule())
+          .disable(WRITE_DATES_AS_TIMESTAMPS, WRITE_DURATIONS_AS_TIMESTAMPS)
+          .disable(FAIL_ON_UNKNOWN_PROPERTIES, ACCEPT_FLOAT_AS_INT)
+          .enable(FAIL_ON_TRAILING_TOKENS);
 
   /** Leaves bytes unchanged. */
-  static Codec<byte[]> bytes() {
-    return of(bytes -> bytes, bytes -> bytes);
+  public static Codec<byte[]> bytes() {
+    return new Codec<>(bytes -> bytes, bytes -> bytes);
   }
 
   /** Uses UTF-8, and refuses to decode anything else. */
-  static Codec<String> string() {
-    return of(
+  public static Codec<String> string() {
+    return new Codec<>(
         text -> text.getBytes(UTF_8),
         bytes -> UTF_8.newDecoder().decode(ByteBuffer.wrap(bytes)).toString());
   }
 
   /** Uses Jackson. Unknown properties are ignored, and {@code java.time} values are ISO 8601. */
-  static <T> Codec<T> json(Class<T> type) {
-    return json(JsonCodec.MAPPER, type);
-  }
-
-  /** Like {@link #json(Class)}, for a generic type such as {@code List<Order>}. */
-  static <T> Codec<T> json(TypeReference<T> type) {
-    return new JsonCodec<>(JsonCodec.MAPPER, JsonCodec.MAPPER.constructType(type));
-  }
-
-  /** Uses your own Jackson mapper. */
-  static <T> Codec<T> json(ObjectMapper mapper, Class<T> type) {
-    return new JsonCodec<>(mapper, mapper.constructType(type));
-  }
-
-  /** Combines two functions, as in {@code Codec.of(Order::toByteArray, Order::parseFrom)}. */
-  static <T> Codec<T> of(Conversion<T, byte[]> encoder, Conversion<byte[], T> decoder) {
-    return new Codec<>() {
-      @Override
-      public byte[] encode(T value) throws IOException {
-        return encoder.apply(value);
-      }
-
-      @Override
-      public T decode(byte[] bytes) throws IOException {
-        return decoder.apply(bytes);
-      }
-    };
-  }
-
-  /** One direction of a codec. */
-  @FunctionalInterface
-  interface Conversion<A, B> {
-    B apply(A input) throws IOException;
+  public static <T> Codec<T> json(Class<T> type) {
+    return new Codec<>(JSON::writeValueAsBytes, bytes -> JSON.readValue(bytes, type));
   }
 }

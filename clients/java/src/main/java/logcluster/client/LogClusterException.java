@@ -6,33 +6,18 @@ import logcluster.v1.ErrorDetail;
 /** An error from the cluster or the connection to it. Tell errors apart by {@link #name()}. */
 public final class LogClusterException extends RuntimeException {
   public static final String AUTHENTICATION_FAILED = "AuthenticationFailed";
-  public static final String BROKER_NOT_AVAILABLE = "BrokerNotAvailable";
-  public static final String DISCONNECTED = "Disconnected";
-  public static final String GROUP_AUTHORIZATION_FAILED = "GroupAuthorizationFailed";
-  public static final String INVALID_RECORD = "InvalidRecord";
-  public static final String INVALID_REQUEST = "InvalidRequest";
   public static final String LEASE_EXPIRED = "LeaseExpired";
   public static final String MESSAGE_TOO_LARGE = "MessageTooLarge";
   public static final String REQUEST_TIMED_OUT = "RequestTimedOut";
-  public static final String TLS_HANDSHAKE_FAILED = "TlsHandshakeFailed";
-  public static final String TOPIC_AUTHORIZATION_FAILED = "TopicAuthorizationFailed";
   public static final String UNDECODABLE_RECORD = "UndecodableRecord";
-  public static final String UNKNOWN_SERVER_ERROR = "UnknownServerError";
-  public static final String UNKNOWN_TOPIC_ID = "UnknownTopicId";
   public static final String UNKNOWN_TOPIC_OR_PARTITION = "UnknownTopicOrPartition";
-  public static final String UNSUPPORTED_VERSION = "UnsupportedVersion";
 
   private static final long serialVersionUID = 1;
 
   private final ErrorDetail detail;
 
   LogClusterException(ErrorDetail detail, Throwable cause) {
-    super(
-        detail.getName()
-            + ": "
-            + detail.getMessage()
-            + (detail.getHint().isEmpty() ? "" : "\nnext: " + detail.getHint()),
-        cause);
+    super((detail.getName() + ": " + detail.getMessage() + "\n" + detail.getHint()).strip(), cause);
     this.detail = detail;
   }
 

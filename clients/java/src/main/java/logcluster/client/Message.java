@@ -1,82 +1,35 @@
 package logcluster.client;
 
-import com.google.protobuf.ByteString;
-import logcluster.v1.Acknowledgement;
-import logcluster.v1.PartitionRecords;
-import logcluster.v1.TransactRequest;
+import java.io.IOException;
 
 /**
- * A record from a {@link Subscription}.
+ * A received record.
  *
- * @param <T> the type of the value
+ * @param record has the offset, timestamp and headers, and the bytes of the key and the value
  */
-public final class Message<T> extends Delivery<T> {
-  final Partition source;
-
-  /** The one before it in its batch and partition, until this one is acknowledged. */
-  Message<T> previous;
-
-  private final Subscription<T> subscription;
-  private final ByteString cursor;
-
-  record Partition(String topic, int index) {}
-
-  Message(
-      Subscription<T> subscription,
-      PartitionRecords from,
-      logcluster.v1.Record record,
-      Codec<T> codec) {
-    super(from.getTopic(), from.getPartition(), record, codec);
-    this.subscription = subscription;
-    this.source = new Partition(topic(), partition());
-    this.cursor = from.getCursor();
+public record Message<T>(String topic, int partition, logcluster.v1.Record record, Codec<T> codec) {
+  /** Returns the key as UTF-8 text, or null if there is none. */
+  public String key() {
+    return record.hasKey() ? record.getKey().toStringUtf8() : null;
   }
 
   /**
-   * Acknowledges this record and the earlier ones of its partition. Does not wait for the commit.
-   */
-  @Override
-  public void acknowledge() {
-    subscription.acknowledge(this);
-  }
-
-  @Override
-  boolean enlist(TransactRequest.Builder request) {
-    request.addAcknowledgements(acknowledgement());
-    return subscription.enlist(this, request);
-  }
-
-  @Override
-  void conclude(TransactRequest.Builder request, State outcome) {
-    subscription.conclude(this, request, outcome);
-  }
-
-  /**
-   * Returns whether acknowledging this record would cover an earlier one whose transaction has
-   * failed.
+   * Decodes the value, or returns null for a tombstone.
    *
-   * @param request the transaction that would acknowledge it
-   * @throws IllegalStateException if an earlier one is in another transaction, which may still fail
+   * @throws LogClusterException {@code UndecodableRecord}. To skip the record, catch this inside
+   *     the loop.
    */
-  boolean wouldSkipFailure(TransactRequest.Builder request) {
-    boolean failed = false;
-    for (var earlier = previous;
-        earlier != null && !earlier.isIn(request);
-        earlier = earlier.previous) {
-      if (earlier.state == State.IN_TRANSACTION) {
-        throw earlier.misuse();
-      }
-      failed |= earlier.state == State.FAILED || earlier.state == State.IN_DOUBT;
+  public T value() {
+    try {
+      return record.hasValue() ? codec.decoder().apply(record.getValue().toByteArray()) : null;
+    } catch (IOException | RuntimeException e) {
+      throw Failure.UNDECODABLE.error("cannot decode " + this + ": " + e, e);
     }
-    return failed;
   }
 
-  Acknowledgement acknowledgement() {
-    return Acknowledgement.newBuilder()
-        .setTopic(topic())
-        .setPartition(partition())
-        .setCursor(cursor)
-        .setOffset(offset())
-        .build();
+  /** Returns the topic, partition and offset, as in {@code orders/2@17}. */
+  @Override
+  public String toString() {
+    return topic + "/" + partition + "@" + record.getOffset();
   }
 }

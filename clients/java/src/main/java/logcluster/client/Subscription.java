@@ -1,36 +1,27 @@
 package logcluster.client;
 
-import static java.util.Objects.requireNonNull;
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.Objects.requireNonNullElse;
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static logcluster.v1.MessagingServiceGrpc.getSubscribeMethod;
 
 import io.grpc.CallOptions;
+import io.grpc.ClientCall;
 import io.grpc.ClientStreamTracer;
+import io.grpc.ClientStreamTracer.StreamInfo;
 import io.grpc.Deadline;
+import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.Status;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.ArrayDeque;
-import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.Collection;
-import java.util.Collections;
-import java.util.Deque;
 import java.util.HashMap;
 import java.util.Iterator;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.NoSuchElementException;
-import java.util.UUID;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ThreadFactory;
+import java.util.Queue;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.function.BooleanSupplier;
-import java.util.function.Function;
-import logcluster.client.Delivery.State;
-import logcluster.client.Message.Partition;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
 import logcluster.v1.Acknowledgement;
 import logcluster.v1.SubscribeOptions;
 import logcluster.v1.SubscribeRequest;
@@ -40,91 +31,103 @@ import logcluster.v1.TransactRequest;
 /**
  * Reads topics, alone or as a member of a group, and reconnects for as long as it is open.
  *
- * <p>A record or batch is acknowledged when you ask for the next one, or by {@link
- * Message#acknowledge}. Leaving a loop by {@code break} or an exception does not acknowledge it.
- * One thread reads at a time. Any thread may acknowledge or close.
- *
- * @param <T> the type of the values
+ * <p>The current record or batch is acknowledged when you ask for the next, or by {@link #ack}.
+ * Leaving a loop by {@code break} or an exception does not acknowledge it. One thread uses a
+ * subscription at a time, but any thread may close it.
  */
 public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseable {
-  private static final Duration READER_GRACE = Duration.ofSeconds(10);
-  private static final ThreadFactory TICKERS = Threads.factory("logcluster-subscription", true);
-  private static final int WINDOW_BYTES = 4 << 20;
-  private static final int TICK_MS = 100;
+  private static final String IN_USE = "another thread is using this subscription";
 
   private final Client client;
   private final SubscribeOptions options;
   private final Codec<T> codec;
+  private final AtomicBoolean inUse = new AtomicBoolean();
 
-  // The lock guards the rest, and the streams.
-  private final Object lock = new Object();
-  private final Map<Partition, Acknowledgement> latest = new HashMap<>();
-
-  /** The records that the application has taken and not acknowledged. */
-  private final Map<Partition, Deque<Message<T>>> current = new LinkedHashMap<>();
-
-  private Stream stream;
-  private Retry retry;
-  private Deadline reopenAt = Threads.after(Duration.ZERO);
+  // The monitor guards the rest, and the stream.
+  private final Map<Map.Entry<String, Integer>, Acknowledgement> latest = new HashMap<>();
+  private List<Acknowledgement> current = List.of();
+  private Transaction transaction;
+  private Call stream;
   private Thread reader;
-  private boolean reading;
-  private boolean mustRewind;
   private boolean hasAcknowledged;
-  private CompletableFuture<Void> closing;
+  private volatile boolean closed;
 
-  private Subscription(Client client, SubscribeOptions options, Codec<T> codec) {
+  /** Whether the current records must be delivered again, instead of being acknowledged. */
+  private volatile boolean withheld;
+
+  Subscription(Client client, SubscribeOptions options, Codec<T> codec) {
     this.client = client;
     this.options = options;
     this.codec = codec;
+    try {
+      client.retry().run(retry -> await(retry, call -> call.responses > 0));
+    } catch (RuntimeException e) {
+      dropStream();
+      throw e;
+    }
+    client.opened.addFirst(this);
   }
 
-  /**
-   * Iterates until the subscription is closed. Starts with any record that an earlier loop left
-   * unacknowledged.
-   */
+  /** Iterates until the subscription is closed, starting with any unacknowledged record. */
   @Override
   public Iterator<Message<T>> iterator() {
-    return iterate(1, batch -> batch.get(0));
+    return loop(1).map(batch -> batch.get(0)).iterator();
   }
 
-  /**
-   * Like {@link #iterator}, but takes the records that have arrived, up to {@code maxRecords} at a
-   * time.
-   */
+  /** Like {@link #iterator}, but takes the records that have arrived, up to this many at a time. */
   public Iterable<List<Message<T>>> batches(int maxRecords) {
-    return () -> iterate(maxRecords, batch -> batch);
+    return () -> loop(maxRecords).iterator();
   }
 
-  /**
-   * Acknowledges the previous records, and waits for more.
-   *
-   * @return up to {@code maxRecords}, or none after the timeout or if the subscription {@link
-   *     #isClosed}
-   */
-  public List<Message<T>> poll(int maxRecords, Duration timeout) {
+  private synchronized Stream<List<Message<T>>> loop(int maxRecords) {
+    withheld = !current.isEmpty();
+    return Stream.generate(() -> next(maxRecords)).takeWhile(batch -> !batch.isEmpty());
+  }
+
+  /** Acknowledges the current records, and waits for more. Returns none after {@link #close}. */
+  public List<Message<T>> next(int maxRecords) {
     Client.require(maxRecords > 0, "maxRecords must be positive");
-    synchronized (lock) {
-      if (reading) {
-        throw new IllegalStateException("another thread is reading this subscription");
+    Client.checkState(!inUse.getAndSet(true), IN_USE);
+    try {
+      finishCurrent(!withheld);
+      List<Message<T>> batch = List.of();
+      while (batch.isEmpty() && !closed) {
+        batch = new Retry(client.connection, Threads.FOREVER).run(retry -> take(retry, maxRecords));
       }
-      reading = true;
-      reader = Thread.currentThread();
-      try {
-        finishCurrent();
-        Threads.checkInterrupt();
-        boolean arrived =
-            awaitStream(Threads.after(timeout), this::isClosed, () -> !stream.buffer.isEmpty());
-        return arrived ? take(maxRecords) : List.of();
-      } finally {
-        reading = false;
-      }
+      return batch;
+    } finally {
+      inUse.set(false);
     }
   }
 
-  /** Returns whether {@link #close} has been called. */
-  public boolean isClosed() {
-    synchronized (lock) {
-      return closing != null;
+  /** Acknowledges the current record or batch now. Does not wait for the commit. */
+  public synchronized void ack() {
+    Client.checkState(!inUse.get(), IN_USE);
+    finishCurrent(true);
+  }
+
+  /**
+   * Writes records and acknowledges the current record or batch atomically. Requires a group. After
+   * false or an exception, unfinished input is delivered again, unless you {@link #ack} it.
+   *
+   * @return true if committed, or false if nothing was written because the input is no longer held
+   */
+  public boolean transact(List<? extends Output<?>> outputs) {
+    var request = TransactRequest.newBuilder();
+    synchronized (this) {
+      Client.checkState(!current.isEmpty(), "there is no unacknowledged record");
+      Client.checkState(!inUse.getAndSet(true), IN_USE);
+      request.addAllAcknowledgements(current);
+      withheld = true;
+    }
+    try {
+      boolean committed = transaction.commit(request, outputs);
+      if (committed) {
+        finishCurrent(true);
+      }
+      return committed;
+    } finally {
+      inUse.set(false);
     }
   }
 
@@ -135,182 +138,32 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
    * @throws LogClusterException if the commit fails, so that records may be delivered again
    */
   @Override
-  public void close() {
-    CompletableFuture<Void> result;
-    synchronized (lock) {
-      if (reader == Thread.currentThread()) {
-        reader = null;
-      }
-      if (closing == null) {
-        closing = CompletableFuture.runAsync(this::leave, Threads.POOL);
-      } else if (closing.isDone()) {
-        return;
-      }
-      result = closing;
-      lock.notifyAll();
+  public synchronized void close() {
+    reader = reader == Thread.currentThread() ? null : reader;
+    notifyAll();
+    if (closed) {
+      Threads.uninterrupted(() -> Threads.await(this, () -> !client.opened.contains(this)));
+      return;
     }
-    Threads.getUninterruptibly(result);
-  }
-
-  void acknowledge(Message<T> message) {
-    synchronized (lock) {
-      if (message.isUndecided()) {
-        requireNoTransactionThrough(message);
-        acknowledgeThrough(message);
-      } else if (message.state != State.ACKNOWLEDGED) {
-        throw message.misuse();
-      }
-    }
-  }
-
-  boolean enlist(Message<T> message, TransactRequest.Builder request) {
-    Client.require(hasGroup(), "an input of a transaction needs a subscription with a group");
-    synchronized (lock) {
-      return !message.wouldSkipFailure(request) && message.enter(request);
-    }
-  }
-
-  void conclude(Message<T> message, TransactRequest.Builder request, State outcome) {
-    synchronized (lock) {
-      if (!message.leave(request)) {
-        return;
-      }
-      if (outcome == State.ACKNOWLEDGED) {
-        acknowledgeThrough(message);
-      } else {
-        message.state = outcome;
-        mustRewind = true;
-      }
-    }
-  }
-
-  private boolean hasGroup() {
-    return !options.getGroup().isEmpty();
-  }
-
-  private <E> Iterator<E> iterate(int maxRecords, Function<List<Message<T>>, E> element) {
-    synchronized (lock) {
-      mustRewind |= !current.isEmpty();
-    }
-    return new Iterator<>() {
-      private List<Message<T>> next = List.of();
-
-      @Override
-      public boolean hasNext() {
-        if (next.isEmpty()) {
-          next = poll(maxRecords, Threads.FOREVER);
-        }
-        return !next.isEmpty();
-      }
-
-      @Override
-      public E next() {
-        if (!hasNext()) {
-          throw new NoSuchElementException("the subscription is closed");
-        }
-        var batch = next;
-        next = List.of();
-        return element.apply(batch);
-      }
-    };
-  }
-
-  private List<Message<T>> take(int maxRecords) {
-    var batch = new ArrayList<Message<T>>();
-    while (batch.size() < maxRecords && !stream.buffer.isEmpty()) {
-      var message = stream.buffer.remove();
-      var taken = current.computeIfAbsent(message.source, source -> new ArrayDeque<>());
-      message.previous = taken.peekLast();
-      taken.add(message);
-      batch.add(message);
-    }
-    return Collections.unmodifiableList(batch);
-  }
-
-  private void finishCurrent() {
-    current.values().forEach(messages -> requireNoTransactionThrough(messages.getLast()));
-    if (mustRewind) {
-      returnCurrent();
-      if (closing == null) {
-        dropStream();
-      }
-    }
-    List.copyOf(current.values()).forEach(messages -> acknowledgeThrough(messages.getLast()));
-  }
-
-  private void requireNoTransactionThrough(Message<T> last) {
-    for (var message = last; message != null; message = message.previous) {
-      if (message.state == State.IN_TRANSACTION) {
-        throw message.misuse();
-      }
-    }
-  }
-
-  private void returnCurrent() {
-    current.values().forEach(messages -> messages.forEach(m -> m.state = State.RETURNED));
-    current.clear();
-    mustRewind = false;
-    lock.notifyAll();
-  }
-
-  private void acknowledgeThrough(Message<T> last) {
-    var messages = current.get(last.source);
-    while (last.state != State.ACKNOWLEDGED) {
-      var message = messages.remove();
-      message.state = State.ACKNOWLEDGED;
-      message.previous = null;
-      stream.unreportedRecords++;
-      stream.unreportedBytes += message.record.getSerializedSize();
-    }
-    if (messages.isEmpty()) {
-      current.remove(last.source);
-    }
-    var acknowledgement = last.acknowledgement();
-    latest.put(last.source, acknowledgement);
-    hasAcknowledged = true;
-    stream.unreported.put(last.source, acknowledgement);
-    stream.reportIfDue();
-    lock.notifyAll();
-  }
-
-  private void open() {
-    synchronized (lock) {
-      retry = client.connection.retry();
-      try {
-        awaitStream(() -> stream.responses > 0);
-      } catch (RuntimeException e) {
-        dropStream();
-        throw e;
-      }
-      retry = new Retry(Threads.FOREVER);
+    closed = true;
+    try {
+      Threads.uninterrupted(this::leave);
+    } finally {
+      client.opened.remove(this);
+      dropStream();
     }
   }
 
   private void leave() {
-    synchronized (lock) {
-      try {
-        Threads.await(
-            lock,
-            Threads.after(READER_GRACE),
-            () -> current.isEmpty() || reader == null || !reader.isAlive());
-        returnCurrent();
-        if (hasGroup()) {
-          commit();
-        }
-      } finally {
-        dropStream();
-        client.forget(this);
-      }
-    }
-  }
-
-  private void commit() {
+    var patience = Deadline.after(10, SECONDS);
+    Threads.await(this, patience, () -> current.isEmpty() || reader == null || !reader.isAlive());
+    current = List.of();
     // With nothing to commit, leaving only saves the group a session timeout.
-    retry = hasAcknowledged ? client.connection.retry() : new Retry(Duration.ofSeconds(2));
+    var timeout = hasAcknowledged ? client.timeout : Duration.ofSeconds(2);
     try {
-      do {
-        awaitStream(() -> stream.responses > 0 && !stream.ended);
-      } while (!stream.finish());
+      if (!options.getGroup().isEmpty()) {
+        new Retry(client.connection, timeout).run(this::commit);
+      }
     } catch (LogClusterException e) {
       if (hasAcknowledged) {
         throw e.withDefinite(false);
@@ -318,190 +171,183 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     }
   }
 
-  private void awaitStream(BooleanSupplier ready) {
-    awaitStream(Threads.after(Threads.FOREVER), () -> false, ready);
-  }
-
-  /** Opens streams until one is ready. Returns false at the deadline, or when stopped. */
-  private boolean awaitStream(Deadline deadline, BooleanSupplier stopped, BooleanSupplier ready) {
-    while (!stopped.getAsBoolean()) {
-      if (stream == null) {
-        if (Threads.await(lock, reopenAt.minimum(deadline), stopped) || !reopenAt.isExpired()) {
-          break;
-        }
-        stream = new Stream();
-        stream.open();
-      } else if (ready.getAsBoolean()) {
-        return true;
-      } else if (stream.ended) {
-        scheduleReopening();
-      } else if (!Threads.await(
-          lock, deadline, () -> stopped.getAsBoolean() || stream.ended || ready.getAsBoolean())) {
-        break;
-      }
+  private Call commit(Retry retry) {
+    await(retry, call -> call.responses > 0 && call.error == null).report();
+    if (!stream.halfClosed) {
+      stream.halfClosed = true;
+      stream.patienceMs = retry.attemptMs;
+      stream.rpc.halfClose();
     }
-    return false;
+    return await(retry, call -> call.committed);
   }
 
-  private void scheduleReopening() {
-    var broken = stream;
+  /** Returns no records if the stream has only proved healthy, which resets the backoff. */
+  private synchronized List<Message<T>> take(Retry retry, int maxRecords) {
+    if (closed) {
+      return List.of();
+    }
+    long seen = stream == null ? 1 : Math.max(1, stream.responses);
+    var source = await(retry, call -> closed || !call.buffer.isEmpty() || call.responses > seen);
+    int count = closed ? 0 : Math.min(maxRecords, source.buffer.size());
+    var batch = Stream.generate(source.buffer::remove).limit(count).toList();
+    current = batch.stream().map(Buffered::position).toList();
+    transaction = new Transaction(client);
+    reader = Thread.currentThread();
+    return batch.stream().map(Buffered::message).toList();
+  }
+
+  private synchronized void finishCurrent(boolean processed) {
+    var finished = current;
+    current = List.of();
+    withheld = false;
+    if (!finished.isEmpty() && processed) {
+      hasAcknowledged = true;
+      stream.acknowledge(finished);
+    } else if (!finished.isEmpty()) {
+      dropStream();
+    }
+    notifyAll();
+  }
+
+  /** Opens a stream if there is none, and waits until it is ready. Throws if it breaks first. */
+  private synchronized Call await(Retry retry, Predicate<Call> ready) {
+    stream = stream == null ? new Call(retry.attemptMs) : stream;
+    var call = stream;
+    Threads.await(this, () -> ready.test(call) || call.error != null);
+    if (!ready.test(call)) {
+      dropStream();
+      // If the credentials have worked before, the provider may have newer ones.
+      boolean refused = call.error.name().equals(LogClusterException.AUTHENTICATION_FAILED);
+      throw refused && call.responses > 0
+          ? Failure.NO_TOKEN.error("the credentials have expired", call.error)
+          : call.error;
+    }
+    return call;
+  }
+
+  private synchronized void dropStream() {
+    if (stream != null) {
+      stream.end(Failure.DISCONNECTED.error("the stream was cancelled", null));
+    }
     stream = null;
-    if (broken.responses > 1 && closing == null) {
-      retry = new Retry(Threads.FOREVER);
-    }
-    var error = broken.error;
-    if (broken.responses > 0 && error.name().equals(LogClusterException.AUTHENTICATION_FAILED)) {
-      error = Failure.NO_TOKEN.error("the credentials of the stream have expired", error);
-    }
-    reopenAt = Deadline.after(retry.failed(error), MILLISECONDS);
+    notifyAll();
   }
 
-  private void dropStream() {
-    if (stream != null && !stream.ended) {
-      stream.cancel();
-      stream.onEnd(null);
-    }
-    stream = null;
+  private static Map.Entry<String, Integer> partitionOf(Acknowledgement position) {
+    return Map.entry(position.getTopic(), position.getPartition());
   }
+
+  private record Buffered<T>(Message<T> message, Acknowledgement position) {}
 
   /** One Subscribe call. The broker's window bounds its buffer. */
-  private final class Stream extends Connection.Call<SubscribeRequest, SubscribeResponse> {
-    final Deque<Message<T>> buffer = new ArrayDeque<>();
-    final Map<Partition, Acknowledgement> unreported = new HashMap<>();
+  private final class Call extends ClientCall.Listener<SubscribeResponse> {
+    final ManagedChannel channel = client.connection.channel();
+    final ClientCall<SubscribeRequest, SubscribeResponse> rpc;
+    final Queue<Buffered<T>> buffer = new ArrayDeque<>();
+    final Map<Map.Entry<String, Integer>, Acknowledgement> unreported = new HashMap<>();
+    final Traffic traffic = new Traffic();
     int unreportedRecords;
-    long unreportedBytes;
     long responses;
-    boolean ended;
+    long patienceMs;
+    boolean recalled;
+    boolean halfClosed;
+    boolean committed;
     LogClusterException error;
 
-    private final long attemptMs = retry.begin();
-    private final Traffic traffic = new Traffic();
-    private boolean recalled;
-    private boolean halfClosed;
-    // Time is counted in ticks, so that a pause of this process is not taken for a silent broker.
-    private long sinceResponseMs;
-    private long sinceRequestMs;
-
-    Stream() {
-      client.connection.super();
-    }
-
-    void open() {
-      try {
-        start(getSubscribeMethod(), CallOptions.DEFAULT.withStreamTracerFactory(traffic));
-      } catch (LogClusterException e) {
-        onEnd(e);
-        return;
-      } catch (RuntimeException | Error e) {
-        onEnd(null);
-        throw e;
-      }
-      rpc.sendMessage(
-          SubscribeRequest.newBuilder()
-              .setOptions(options)
-              .addAllAcknowledgements(latest.values())
-              .build());
-      TICKERS.newThread(this::keepAlive).start();
-    }
-
-    /** Sends the last acknowledgements, and returns whether they are committed. */
-    boolean finish() {
-      report();
-      halfClosed = true;
-      rpc.halfClose();
-      if (!Threads.await(
-          lock, Deadline.after(retry.remainingMs() + 1_000L, MILLISECONDS), () -> ended)) {
-        timeOut("the commit was not confirmed in time");
-      }
-      return error == null;
+    Call(long attemptMs) {
+      patienceMs = attemptMs;
+      var traced = CallOptions.DEFAULT.withStreamTracerFactory(traffic);
+      rpc = client.connection.newCall(channel, getSubscribeMethod(), traced);
+      rpc.start(this, new Metadata());
+      rpc.request(1);
+      var first = SubscribeRequest.newBuilder().setOptions(options);
+      rpc.sendMessage(first.addAllAcknowledgements(latest.values()).build());
+      var timer = new Thread(this::keepAlive, "logcluster-subscription");
+      timer.setDaemon(true);
+      timer.start();
     }
 
     @Override
     public void onMessage(SubscribeResponse response) {
-      synchronized (lock) {
-        if (ended) {
+      synchronized (Subscription.this) {
+        if (error != null) {
           return;
         }
         responses++;
-        sinceResponseMs = 0;
-        for (var position : response.getPositionsList()) {
-          latest.put(new Partition(position.getTopic(), position.getPartition()), position);
-        }
-        for (var partition : response.getPartitionsList()) {
-          for (var record : partition.getRecordsList()) {
-            buffer.add(new Message<>(Subscription.this, partition, record, codec));
+        rpc.request(1);
+        response.getPositionsList().forEach(start -> latest.put(partitionOf(start), start));
+        for (var from : response.getPartitionsList()) {
+          var position = Acknowledgement.newBuilder().setCursor(from.getCursor());
+          position.setTopic(from.getTopic()).setPartition(from.getPartition());
+          for (var record : from.getRecordsList()) {
+            var message = new Message<>(from.getTopic(), from.getPartition(), record, codec);
+            buffer.add(new Buffered<>(message, position.setOffset(record.getOffset()).build()));
           }
         }
         if (response.getRecall()) {
           buffer.clear();
           recalled = true;
-          reportIfDue();
+          report();
         }
-        rpc.request(1);
-        lock.notifyAll();
+        Subscription.this.notifyAll();
       }
     }
 
     @Override
-    void onEnd(LogClusterException failure) {
-      synchronized (lock) {
-        if (!ended) {
-          ended = true;
-          error =
-              failure != null || halfClosed
-                  ? failure
-                  : Failure.DISCONNECTED.error("the stream has ended");
-          buffer.clear();
-          lock.notifyAll();
+    public void onClose(Status status, Metadata trailers) {
+      synchronized (Subscription.this) {
+        if (error == null) {
+          committed = halfClosed && status.isOk();
+          end(
+              status.isOk()
+                  ? Failure.DISCONNECTED.error("the stream has ended", null)
+                  : client.connection.failed(channel, status.asRuntimeException(trailers)));
         }
       }
     }
 
-    void reportIfDue() {
-      if ((buffer.isEmpty() && current.isEmpty())
-          || 2 * unreportedRecords >= options.getMaxUnacknowledged()
-          || 2 * unreportedBytes >= WINDOW_BYTES) {
-        report();
+    void end(LogClusterException reason) {
+      error = requireNonNullElse(error, reason);
+      rpc.cancel("the stream is no longer used", null);
+      buffer.clear();
+      Subscription.this.notifyAll();
+    }
+
+    void acknowledge(List<Acknowledgement> positions) {
+      for (var position : positions) {
+        latest.put(partitionOf(position), position);
+        unreported.put(partitionOf(position), position);
+      }
+      unreportedRecords += positions.size();
+      if (unreportedRecords >= buffer.size()) {
+        report(); // The broker can refill its window while the other half is processed.
       }
     }
 
-    private void report() {
-      if (ended || halfClosed) {
-        return;
+    void report() {
+      if (error == null && !halfClosed) {
+        var request = SubscribeRequest.newBuilder().addAllAcknowledgements(unreported.values());
+        rpc.sendMessage(request.setRecalled(recalled && current.isEmpty()).build());
+        recalled &= !current.isEmpty();
+        unreported.clear();
+        unreportedRecords = 0;
       }
-      var request = SubscribeRequest.newBuilder().addAllAcknowledgements(unreported.values());
-      if (recalled && current.isEmpty()) {
-        request.setRecalled(true);
-        recalled = false;
-      }
-      rpc.sendMessage(request.build());
-      unreported.clear();
-      unreportedRecords = 0;
-      unreportedBytes = 0;
-      sinceRequestMs = 0;
     }
 
-    private void keepAlive() {
-      while (true) {
-        Threads.sleep(TICK_MS);
-        synchronized (lock) {
-          if (ended) {
-            return;
-          }
-          sinceResponseMs = traffic.seen.getAndSet(false) ? 0 : sinceResponseMs + TICK_MS;
-          sinceRequestMs += TICK_MS;
-          if (sinceResponseMs >= (responses == 0 || halfClosed ? attemptMs : Retry.ATTEMPT_MS)) {
-            timeOut("the broker has been silent for " + sinceResponseMs + " ms");
-          } else if (!unreported.isEmpty() || sinceRequestMs >= 2_000) {
+    /** Counts time in ticks, so that a pause of this process is not taken for a silent broker. */
+    void keepAlive() {
+      for (long tick = 1; error == null; tick++) {
+        Threads.sleep(100);
+        synchronized (Subscription.this) {
+          boolean alive = traffic.seen.getAndSet(false) && !halfClosed;
+          patienceMs = alive ? Retry.ATTEMPT_MS : patienceMs - 100;
+          if (patienceMs <= 0) {
+            onClose(Status.DEADLINE_EXCEEDED.withDescription("no response"), new Metadata());
+          } else if (!unreported.isEmpty() || tick % 20 == 0) {
             report();
           }
         }
       }
-    }
-
-    private void timeOut(String reason) {
-      onClose(Status.DEADLINE_EXCEEDED.withDescription(reason), new Metadata());
-      cancel();
     }
   }
 
@@ -510,75 +356,13 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     final AtomicBoolean seen = new AtomicBoolean();
 
     @Override
-    public ClientStreamTracer newClientStreamTracer(
-        ClientStreamTracer.StreamInfo info, Metadata headers) {
+    public ClientStreamTracer newClientStreamTracer(StreamInfo info, Metadata headers) {
       return new ClientStreamTracer() {
         @Override
         public void inboundWireSize(long bytes) {
           seen.set(true);
         }
       };
-    }
-  }
-
-  /** The options of a subscription, from {@link Client#subscription}. */
-  public static final class Builder<T> {
-    private final SubscribeOptions.Builder options =
-        SubscribeOptions.newBuilder().setMaxUnacknowledged(2_000);
-    private final Client client;
-    private final Codec<T> codec;
-
-    Builder(Client client, Collection<String> topics, Codec<T> codec) {
-      this.client = client;
-      this.codec = requireNonNull(codec);
-      options.addAllTopics(topics);
-    }
-
-    /** Shares the partitions with the other members of a group, and commits the progress. */
-    public Builder<T> group(String group) {
-      Client.require(!group.isEmpty(), "the group must not be empty");
-      options.setGroup(group);
-      return this;
-    }
-
-    /** Starts at the end of partitions without a committed offset, instead of their beginning. */
-    public Builder<T> fromLatest() {
-      options.setLatest(true);
-      return this;
-    }
-
-    /** Starts partitions without a committed offset at their first record at or after this time. */
-    public Builder<T> fromTime(Instant time) {
-      options.setTimestampMs(time.toEpochMilli());
-      return this;
-    }
-
-    /** Starts each partition at this offset. Only without a group. */
-    public Builder<T> fromOffset(long offset) {
-      options.setOffset(offset);
-      return this;
-    }
-
-    /** Reads only these partitions. Only without a group, and for one topic. */
-    public Builder<T> partitions(int... partitions) {
-      options.clearPartitions();
-      Arrays.stream(partitions).forEach(options::addPartitions);
-      return this;
-    }
-
-    /** Limits how many records the broker sends ahead. The default is 2,000. */
-    public Builder<T> maxUnacknowledged(int records) {
-      Client.require(records > 0, "maxUnacknowledged must be positive");
-      options.setMaxUnacknowledged(records);
-      return this;
-    }
-
-    /** Returns when the broker has accepted the subscription. */
-    public Subscription<T> open() {
-      options.setSubscriberId(UUID.randomUUID().toString());
-      var subscription = new Subscription<>(client, options.build(), codec);
-      subscription.open();
-      return client.adopt(subscription, subscription::close);
     }
   }
 }

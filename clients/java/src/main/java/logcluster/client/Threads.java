@@ -2,21 +2,13 @@ package logcluster.client;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
-import static java.util.concurrent.TimeUnit.SECONDS;
 
 import io.grpc.Deadline;
 import java.time.Duration;
 import java.util.concurrent.CancellationException;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
 
 /** Background threads, and waiting. Idle threads end, so nothing here has to be shut down. */
@@ -25,37 +17,10 @@ final class Threads {
 
   /** These are not daemons, so buffered records are still sent if {@code main} returns. */
   static final Executor POOL =
-      new ThreadPoolExecutor(
-          0,
-          Integer.MAX_VALUE,
-          250,
-          MILLISECONDS,
-          new SynchronousQueue<>(),
-          factory("logcluster", false));
+      new ThreadPoolExecutor(0, Integer.MAX_VALUE, 250, MILLISECONDS, new SynchronousQueue<>());
 
-  private static final ScheduledThreadPoolExecutor TIMER =
-      new ScheduledThreadPoolExecutor(1, factory("logcluster-timer", true));
-
-  static {
-    TIMER.setRemoveOnCancelPolicy(true);
-    TIMER.setKeepAliveTime(1, SECONDS);
-    TIMER.allowCoreThreadTimeOut(true);
-  }
-
-  private Threads() {}
-
-  static ThreadFactory factory(String name, boolean daemon) {
-    var count = new AtomicInteger();
-    return task -> {
-      var thread = new Thread(null, task, name + "-" + count.incrementAndGet(), 0, false);
-      thread.setDaemon(daemon);
-      return thread;
-    };
-  }
-
-  static Future<?> schedule(long delayMs, Runnable task) {
-    return TIMER.schedule(() -> POOL.execute(task), delayMs, MILLISECONDS);
-  }
+  /** The producer or worker that is calling the application, and so cannot be waited for. */
+  static final ThreadLocal<AutoCloseable> CALLER = new ThreadLocal<>();
 
   static Deadline after(Duration duration) {
     return Deadline.after(NANOSECONDS.convert(duration), NANOSECONDS);
@@ -68,60 +33,39 @@ final class Threads {
   /** Waits for a condition that the monitor guards. Returns false if the deadline comes first. */
   static boolean await(Object monitor, Deadline deadline, BooleanSupplier condition) {
     synchronized (monitor) {
-      try {
-        while (!condition.getAsBoolean()) {
-          if (deadline.isExpired()) {
-            return false;
-          }
+      while (!condition.getAsBoolean() && !deadline.isExpired()) {
+        checkInterrupt();
+        try {
           NANOSECONDS.timedWait(monitor, deadline.timeRemaining(NANOSECONDS));
+        } catch (InterruptedException e) {
+          Thread.currentThread().interrupt();
         }
-        return true;
-      } catch (InterruptedException e) {
-        throw cancelled();
       }
+      return condition.getAsBoolean();
     }
   }
 
   static void sleep(long millis) {
-    try {
-      MILLISECONDS.sleep(millis);
-    } catch (InterruptedException e) {
-      throw cancelled();
-    }
+    await(new Object(), Deadline.after(millis, MILLISECONDS), () -> false);
   }
 
-  static <T> T get(Future<T> future) {
+  /** Starts a task again after each interrupt, and restores the interrupt flag in the end. */
+  static void uninterrupted(Runnable task) {
+    boolean interrupted = Thread.interrupted();
     try {
-      return future.get();
-    } catch (InterruptedException e) {
-      throw cancelled();
-    } catch (ExecutionException e) {
-      throw rethrown(e.getCause());
-    }
-  }
-
-  static <T> T getUninterruptibly(CompletableFuture<T> future) {
-    try {
-      return future.join();
-    } catch (CompletionException e) {
-      throw rethrown(e.getCause());
+      task.run();
+    } catch (CancellationException e) {
+      uninterrupted(task);
+    } finally {
+      if (interrupted) {
+        Thread.currentThread().interrupt();
+      }
     }
   }
 
   static void checkInterrupt() {
     if (Thread.currentThread().isInterrupted()) {
-      throw cancelled();
+      throw new CancellationException("the thread was interrupted");
     }
-  }
-
-  private static RuntimeException rethrown(Throwable cause) {
-    return cause instanceof LogClusterException error
-        ? error.copy()
-        : new CompletionException(cause);
-  }
-
-  private static CancellationException cancelled() {
-    Thread.currentThread().interrupt();
-    return new CancellationException("the thread was interrupted");
   }
 }

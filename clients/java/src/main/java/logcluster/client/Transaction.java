@@ -1,42 +1,61 @@
 package logcluster.client;
 
-import java.util.LinkedHashMap;
+import static java.util.Objects.requireNonNullElse;
+import static java.util.stream.Collectors.groupingBy;
+import static java.util.stream.Collectors.mapping;
+import static java.util.stream.Collectors.toList;
+import static logcluster.v1.MessagingServiceGrpc.getTransactMethod;
+
+import com.google.protobuf.ByteString;
 import java.util.List;
-import java.util.Map;
-import java.util.function.Consumer;
-import logcluster.v1.TopicRecords;
+import logcluster.v1.TransactOutcome;
+import logcluster.v1.TransactRequest;
 
-/** Collects the outputs of {@link Client#transact}. Not thread-safe. */
-public final class Transaction {
-  private final Map<String, TopicRecords.Builder> outputs = new LinkedHashMap<>();
-  private boolean ended;
+/** The attempts to commit one input. Another is possible only after a definite failure. */
+final class Transaction {
+  private final Client client;
+  private boolean spent;
 
-  private Transaction() {}
-
-  /** Adds a value with a key, which may be null. */
-  public <T> Transaction send(String topic, Codec<T> codec, String key, T value) {
-    return send(topic, codec, Outgoing.of(value).key(key));
+  Transaction(Client client) {
+    this.client = client;
   }
 
-  /** Adds a record. A transaction holds at most 10,000 records and 16 MiB. */
-  public <T> Transaction send(String topic, Codec<T> codec, Outgoing<T> outgoing) {
-    if (ended) {
-      throw new IllegalStateException("the transaction has ended");
+  boolean commit(TransactRequest.Builder request, List<? extends Output<?>> outputs) {
+    if (spent) {
+      return false;
     }
-    var record = outgoing.encode(codec);
-    outputs
-        .computeIfAbsent(topic, name -> TopicRecords.newBuilder().setTopic(name))
-        .addRecords(record);
-    return this;
-  }
-
-  static List<TopicRecords> collect(Consumer<Transaction> body) {
-    var transaction = new Transaction();
+    outputs.stream()
+        .collect(groupingBy(Output::topic, mapping(Output::encode, toList())))
+        .forEach((topic, all) -> request.addOutputsBuilder().setTopic(topic).addAllRecords(all));
+    if (request.build().getSerializedSize() > 16 << 20) {
+      throw Failure.TOO_LARGE.error("the transaction exceeds 16 MiB", null);
+    }
+    request.setToken(requireNonNullElse(client.transactionTokens.poll(), ByteString.EMPTY));
     try {
-      body.accept(transaction);
-    } finally {
-      transaction.ended = true;
+      spent = true;
+      return call(request, client.retry());
+    } catch (LogClusterException e) {
+      spent = !e.isDefinite();
+      throw e;
     }
-    return transaction.outputs.values().stream().map(TopicRecords.Builder::build).toList();
+  }
+
+  private boolean call(TransactRequest.Builder request, Retry retry) {
+    var reason = Failure.TIMED_OUT.error("the transaction has not started", null);
+    while (true) {
+      var reply = retry.call(getTransactMethod(), () -> request.setIsRetry(retry.repeated).build());
+      reason = reply.hasError() ? new LogClusterException(reply.getError(), null) : reason;
+      if (reply.getOutcome() != TransactOutcome.TRANSACT_OUTCOME_REPEAT) {
+        client.transactionTokens.push(reply.getToken());
+        return switch (reply.getOutcome()) {
+          case TRANSACT_OUTCOME_COMMITTED -> true;
+          case TRANSACT_OUTCOME_INPUT_LOST -> false;
+          case TRANSACT_OUTCOME_REFUSED -> throw reason.withDefinite(true);
+          default -> throw Failure.UNKNOWN.error("the outcome is unknown", null);
+        };
+      }
+      request.setToken(reply.getToken());
+      retry.backOff(reason.withDefinite(true));
+    }
   }
 }

@@ -2,33 +2,34 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.google.protobuf.ByteString;
+import io.grpc.TlsChannelCredentials;
 import java.io.BufferedReader;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
-import java.nio.file.Path;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Base64;
-import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import logcluster.client.Client;
 import logcluster.client.Codec;
-import logcluster.client.Delivery;
 import logcluster.client.Job;
 import logcluster.client.LogClusterException;
 import logcluster.client.Message;
 import logcluster.client.Outgoing;
+import logcluster.client.Output;
 import logcluster.client.Position;
 import logcluster.client.Producer;
 import logcluster.client.Subscription;
@@ -41,9 +42,18 @@ public final class Driver {
   private static final Map<Long, Object> OBJECTS = new ConcurrentHashMap<>();
   private static final Map<Long, Thread> RUNNING = new ConcurrentHashMap<>();
 
-  private record Reader(Subscription<JsonNode> subscription, List<Message<JsonNode>> current) {}
+  private record Handling(
+      Job<JsonNode> job, CompletableFuture<String> failure, AtomicBoolean lost) {}
 
-  private record Handling(Job<JsonNode> job, CompletableFuture<String> failure) {}
+  private static final class Undecodable extends RuntimeException {
+    private static final long serialVersionUID = 1;
+    final transient Message<?> message;
+
+    Undecodable(Message<?> message, Throwable cause) {
+      super(cause);
+      this.message = message;
+    }
+  }
 
   private record Working(Worker<JsonNode> worker, BlockingQueue<Optional<Handling>> started) {}
 
@@ -80,7 +90,7 @@ public final class Driver {
       case "subscribe" -> OBJECTS.put(id, subscribe((Client) on, topic, request));
       case "work" -> OBJECTS.put(id, work((Client) on, topic, request));
       case "flush" -> ((Producer<?>) on).flush();
-      case "ack" -> ((Reader) on).current.forEach(Message::acknowledge);
+      case "ack" -> ((Subscription<?>) on).ack();
       case "settle" -> settle(((Handling) on).job, request);
       case "finish" -> ((Handling) on).failure.complete(request.path("fail").textValue());
       case "cancel" ->
@@ -90,13 +100,13 @@ public final class Driver {
         return send((Producer<JsonNode>) on, request);
       }
       case "next" -> {
-        return next((Reader) on, request);
+        return next((Subscription<JsonNode>) on, request);
       }
       case "take" -> {
         return take((Working) on, id);
       }
       case "lost" -> {
-        return ((Handling) on).job.isLeaseLost();
+        return ((Handling) on).lost.get();
       }
       case "transact" -> {
         return transact((Client) on, request);
@@ -107,18 +117,22 @@ public final class Driver {
   }
 
   private static AutoCloseable closeable(Object object) {
-    if (object instanceof Reader reader) {
-      return reader.subscription;
-    }
     return object instanceof Working working ? working.worker : (AutoCloseable) object;
   }
 
-  private static Client connect(JsonNode request) {
-    var builder = Client.builder(request.get("address").asText());
-    given(request, "ca_file", file -> builder.tls(Path.of(file.asText())));
-    given(request, "user", user -> builder.user(user.asText(), request.path("password").asText()));
-    given(request, "timeout_ms", ms -> builder.timeout(millis(ms)));
-    return builder.connect();
+  private static Client connect(JsonNode request) throws IOException {
+    var tls = TlsChannelCredentials.newBuilder();
+    if (request.hasNonNull("ca_file")) {
+      tls.trustManager(new File(request.get("ca_file").asText()));
+    }
+    String password = request.path("password").asText();
+    return Client.connect(
+        request.get("address").asText(),
+        options -> {
+          given(request, "ca_file", file -> options.tls(tls));
+          given(request, "user", user -> options.user(user.asText(), password));
+          given(request, "timeout_ms", ms -> options.timeout(millis(ms)));
+        });
   }
 
   private static Object send(Producer<JsonNode> producer, JsonNode request)
@@ -142,34 +156,46 @@ public final class Driver {
     return results;
   }
 
-  private static Reader subscribe(Client client, String topic, JsonNode request) {
-    var builder = client.subscription(topic, codec(request));
-    given(request, "group", group -> builder.group(group.asText()));
-    given(request, "latest", latest -> builder.fromLatest());
-    given(request, "offset", offset -> builder.fromOffset(offset.asLong()));
-    given(request, "timestamp_ms", ms -> builder.fromTime(Instant.ofEpochMilli(ms.asLong())));
-    given(request, "partitions", list -> builder.partitions(JSON.convertValue(list, int[].class)));
-    given(request, "max_unacknowledged", count -> builder.maxUnacknowledged(count.asInt()));
-    return new Reader(builder.open(), new CopyOnWriteArrayList<>());
+  private static Object subscribe(Client client, String topic, JsonNode request) {
+    return client.subscribe(
+        topic,
+        codec(request),
+        options -> {
+          options.setGroup(request.path("group").asText(""));
+          options.setMaxUnacknowledged(request.path("max_unacknowledged").asInt());
+          given(request, "latest", latest -> options.setLatest(true));
+          given(request, "offset", offset -> options.setOffset(offset.asLong()));
+          given(request, "timestamp_ms", ms -> options.setTimestampMs(ms.asLong()));
+          request.path("partitions").forEach(each -> options.addPartitions(each.asInt()));
+        });
   }
 
-  private static Object next(Reader reader, JsonNode request) {
-    int count = request.path("batch").asBoolean() ? 500 : 1;
-    reader.current.clear();
-    reader.current.addAll(reader.subscription.poll(count, Duration.ofDays(1)));
-    return reader.current.isEmpty() ? null : reader.current.stream().map(Driver::incoming).toList();
+  private static Object next(Subscription<JsonNode> subscription, JsonNode request) {
+    var batch = subscription.next(request.path("batch").asBoolean() ? 500 : 1);
+    return batch.isEmpty() ? null : batch.stream().map(Driver::incoming).toList();
   }
 
   private static Working work(Client client, String topic, JsonNode request) {
-    var builder = client.worker(request.get("group").asText(), topic, codec(request));
-    given(request, "concurrency", count -> builder.concurrency(count.asInt()));
-    given(request, "lease_ms", ms -> builder.lease(millis(ms)));
+    var options =
+        new Worker.Options(
+            request.get("group").asText(),
+            request.path("concurrency").asInt(1),
+            millis(request.path("lease_ms")));
     var started = new LinkedBlockingQueue<Optional<Handling>>();
     var worker =
-        builder.start(
+        client.work(
+            topic,
+            codec(request),
+            options,
             job -> {
               var failure = new CompletableFuture<String>();
-              started.add(Optional.of(new Handling(job, failure)));
+              var lost = new AtomicBoolean();
+              started.add(Optional.of(new Handling(job, failure, lost)));
+              try {
+                failure.get();
+              } catch (InterruptedException e) {
+                lost.set(true);
+              }
               if (failure.join() != null) {
                 throw new Exception(failure.join());
               }
@@ -187,35 +213,32 @@ public final class Driver {
       return null;
     }
     OBJECTS.put(id, next.get());
-    return incoming(next.get().job);
+    var job = next.get().job;
+    return incoming(job.message()).put("delivery_count", job.deliveryCount());
   }
 
   private static void settle(Job<?> job, JsonNode request) {
     switch (request.get("action").asText()) {
-      case "ack" -> job.acknowledge();
+      case "ack" -> job.ack();
       case "reject" -> job.reject(request.path("reason").asText());
       case "extend" -> job.extend(millis(request.get("delay_ms")));
-      default ->
-          Optional.ofNullable(request.get("delay_ms"))
-              .map(Driver::millis)
-              .ifPresentOrElse(job::retry, job::retry);
+      default -> job.retry(millis(request.path("delay_ms")));
     }
   }
 
   private static boolean transact(Client client, JsonNode request) {
-    var inputs = new ArrayList<Delivery<?>>();
-    for (var id : request.path("inputs")) {
-      Object input = OBJECTS.get(id.asLong());
-      inputs.addAll(
-          input instanceof Reader reader ? reader.current : List.of(((Handling) input).job));
+    var outputs = new ArrayList<Output<?>>();
+    for (var output : request.path("outputs")) {
+      outputs.add(new Output<>(output.get("topic").asText(), codec(request), outgoing(output)));
     }
-    return client.transact(
-        inputs,
-        transaction -> {
-          for (var output : request.path("outputs")) {
-            transaction.send(output.get("topic").asText(), codec(request), outgoing(output));
-          }
-        });
+    if (request.path("inputs").isEmpty()) {
+      client.transact(outputs);
+      return true;
+    }
+    Object input = OBJECTS.get(request.get("inputs").get(0).asLong());
+    return input instanceof Handling handling
+        ? handling.job.transact(outputs)
+        : ((Subscription<?>) input).transact(outputs);
   }
 
   private static Codec<JsonNode> codec(JsonNode request) {
@@ -229,49 +252,54 @@ public final class Driver {
 
   private static <T> Codec<JsonNode> adapt(
       Codec<T> codec, Function<JsonNode, T> from, Function<T, JsonNode> to) {
-    return Codec.of(node -> codec.encode(from.apply(node)), bytes -> to.apply(codec.decode(bytes)));
+    return new Codec<>(
+        node -> codec.encoder().apply(from.apply(node)),
+        bytes -> to.apply(codec.decoder().apply(bytes)));
   }
 
   private static Outgoing<JsonNode> outgoing(JsonNode record) {
-    byte[] key = bytes(record.path("key"));
-    Outgoing<JsonNode> outgoing =
-        record.hasNonNull("value")
-            ? Outgoing.of(record.get("value")).key(key)
-            : Outgoing.tombstone(key);
+    var outgoing = new Outgoing<>(null, record.hasNonNull("value") ? record.get("value") : null);
+    given(record, "key", key -> outgoing.with(r -> r.setKey(ByteString.copyFrom(bytes(key)))));
     for (var header : record.path("headers")) {
       outgoing.header(header.get("name").asText(), bytes(header.path("value")));
     }
-    given(record, "timestamp_ms", ms -> outgoing.timestamp(Instant.ofEpochMilli(ms.asLong())));
-    given(record, "partition", partition -> outgoing.partition(partition.asInt()));
+    given(record, "timestamp_ms", ms -> outgoing.with(r -> r.setTimestampMs(ms.asLong())));
+    given(record, "partition", index -> outgoing.with(r -> r.setPartition(index.asInt())));
     given(record, "delay_ms", ms -> outgoing.delay(millis(ms)));
     return outgoing;
   }
 
-  private static JsonNode incoming(Delivery<JsonNode> delivery) {
+  private static ObjectNode incoming(Message<JsonNode> message) {
+    var record = message.record();
     var fields =
         JSON.createObjectNode()
-            .put("topic", delivery.topic())
-            .put("partition", delivery.partition())
-            .put("offset", delivery.offset())
-            .put("key", delivery.keyBytes())
-            .put("timestamp_ms", delivery.timestamp().toEpochMilli())
-            .putPOJO("headers", delivery.headers())
-            .putPOJO("value", delivery.value());
-    return delivery instanceof Job<?> job
-        ? fields.put("delivery_count", job.deliveryCount())
-        : fields;
+            .put("topic", message.topic())
+            .put("partition", message.partition())
+            .put("offset", record.getOffset())
+            .put("key", record.hasKey() ? record.getKey().toByteArray() : null)
+            .put("timestamp_ms", record.getTimestampMs());
+    var headers = fields.putArray("headers");
+    for (var header : record.getHeadersList()) {
+      byte[] value = header.hasValue() ? header.getValue().toByteArray() : null;
+      headers.addObject().put("name", header.getKey()).put("value", value);
+    }
+    try {
+      return fields.putPOJO("value", message.value());
+    } catch (LogClusterException e) {
+      throw new Undecodable(message, e);
+    }
   }
 
-  private static JsonNode error(Throwable thrown) {
+  private static ObjectNode error(Throwable thrown) {
+    if (thrown instanceof Undecodable bad) {
+      return error(bad.getCause())
+          .put("partition", bad.message.partition())
+          .put("offset", bad.message.record().getOffset());
+    }
     var fields = JSON.createObjectNode().put("message", thrown.toString());
     if (thrown instanceof LogClusterException error) {
       fields.put("name", error.name()).put("code", error.code()).put("hint", error.hint());
       fields.put("retriable", error.isRetriable()).put("definite", error.isDefinite());
-      if (error.name().equals(LogClusterException.UNDECODABLE_RECORD)) {
-        for (String fact : List.of("partition", "offset")) {
-          fields.put(fact, Long.parseLong(error.facts().get(fact)));
-        }
-      }
     }
     return fields;
   }

@@ -1,6 +1,7 @@
 package logcluster.test;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static logcluster.v1.AuthenticationServiceGrpc.getWhoAmIMethod;
 import static logcluster.v1.MessagingServiceGrpc.getOpenProducerMethod;
 import static logcluster.v1.MessagingServiceGrpc.getTransactMethod;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -8,17 +9,16 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.grpc.Context;
 import io.grpc.Status;
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
 import logcluster.client.Client;
 import logcluster.client.Codec;
 import logcluster.v1.TransactRequest;
+import logcluster.v1.WhoAmIResponse;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.io.TempDir;
 
 class ClientTest extends FakeBroker {
   record Event(long id, Instant at) {}
@@ -26,24 +26,39 @@ class ClientTest extends FakeBroker {
   @Test
   void malformedAddressesAreRefused() {
     for (String bad :
-        List.of("", "localhost", "http://localhost:1", "localhost:99999", address + ",")) {
-      assertThrows(IllegalArgumentException.class, () -> Client.builder(bad));
+        List.of(
+            "",
+            address + ",localhost",
+            address + ",http://" + address,
+            address + "0",
+            address + ",")) {
+      assertThrows(IllegalArgumentException.class, () -> Client.connect(bad));
     }
   }
 
   @Test
   void credentialsNeedTlsUnlessEveryAddressIsKnownAsLoopback() {
     // This is the fake broker too, in a notation that the client does not know.
-    var builder = Client.builder(address, address.replace("127.0.0.1", "[::ffff:127.0.0.1]"));
-    assertThrows(IllegalArgumentException.class, builder.user("ada", "secret")::connect);
+    String both = address + "," + address.replace("127.0.0.1", "[::ffff:127.0.0.1]");
+    assertThrows(
+        IllegalArgumentException.class, () -> Client.connect(both, o -> o.user("ada", "secret")));
   }
 
   @Test
-  void aKeyInAnotherFormatIsExplained(@TempDir Path directory) throws Exception {
-    var key = Files.writeString(directory.resolve("key"), "BEGIN EC PRIVATE KEY");
-    var builder = Client.builder(address).clientCertificate(key, key);
-    var error = assertThrows(IllegalArgumentException.class, builder::connect);
-    assertTrue(error.getMessage().contains("openssl pkcs8"));
+  void connectOutlastsAnAttemptThatUsesAllOfItsFiveSeconds() throws Exception {
+    var connecting = async(() -> Client.connect(address));
+    take(getWhoAmIMethod());
+    take(getWhoAmIMethod()).reply(WhoAmIResponse.getDefaultInstance());
+    connecting.get().close();
+  }
+
+  @Test
+  void aCallDoesNotInheritTheCancellationOfTheApplicationsOwnGrpcHandler() throws Exception {
+    var handler = Context.ROOT.withCancellation();
+    handler.cancel(null);
+    var committing = background(handler.wrap(() -> client.transact(List.of())));
+    take(getTransactMethod()).reply(outcome("COMMITTED"));
+    committing.get();
   }
 
   @Test
@@ -55,7 +70,7 @@ class ClientTest extends FakeBroker {
 
   @Test
   void onlyAFaultyBrokerCausesANewConnection() throws Exception {
-    background(() -> client.transact(tx -> {}));
+    background(() -> client.transact(List.of()));
     var call = take(getTransactMethod());
     for (String name :
         List.of("RequestTimedOut", "NotReady", "BrokerNotAvailable", "Disconnected")) {
@@ -68,7 +83,7 @@ class ClientTest extends FakeBroker {
 
   @Test
   void aTransactionTokenIsReusedOnlyAfterAResponse() throws Exception {
-    var first = background(() -> client.transact(tx -> {}));
+    var first = background(() -> client.transact(List.of()));
     take(getTransactMethod()).end(Status.UNAVAILABLE);
     take(getTransactMethod()).reply(outcome("REPEAT"));
     var call = take(getTransactMethod());
@@ -76,7 +91,7 @@ class ClientTest extends FakeBroker {
     call.reply(outcome("COMMITTED"));
     first.get();
     for (String token : List.of("COMMITTED", "")) {
-      var next = background(() -> client.transact(tx -> {}));
+      var next = background(() -> client.transact(List.of()));
       call = take(getTransactMethod());
       assertEquals(bytes(token), call.request.getToken());
       call.end(Status.DATA_LOSS);
@@ -89,11 +104,11 @@ class ClientTest extends FakeBroker {
     var codec = Codec.json(Event.class);
     assertEquals(
         "{\"id\":1,\"at\":\"1970-01-01T00:00:00Z\"}",
-        new String(codec.encode(new Event(1, Instant.EPOCH)), UTF_8));
-    assertEquals(new Event(1, null), codec.decode("{\"id\":1,\"new\":2}".getBytes(UTF_8)));
+        new String(codec.encoder().apply(new Event(1, Instant.EPOCH)), UTF_8));
+    assertEquals(new Event(1, null), codec.decoder().apply("{\"id\":1,\"new\":2}".getBytes(UTF_8)));
     for (String bad : List.of("", "{} {}", "{\"id\":1.5}")) {
-      assertThrows(IOException.class, () -> codec.decode(bad.getBytes(UTF_8)));
+      assertThrows(IOException.class, () -> codec.decoder().apply(bad.getBytes(UTF_8)));
     }
-    assertThrows(IOException.class, () -> Codec.string().decode(new byte[] {-1}));
+    assertThrows(IOException.class, () -> Codec.string().decoder().apply(new byte[] {-1}));
   }
 }

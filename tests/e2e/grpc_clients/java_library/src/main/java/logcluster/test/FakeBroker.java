@@ -29,6 +29,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import logcluster.client.Client;
 import logcluster.client.LogClusterException;
@@ -56,6 +57,7 @@ abstract class FakeBroker {
     final SocketAddress peer;
     final BlockingQueue<Q> later = new LinkedBlockingQueue<>();
     final CompletableFuture<Void> halfClosed = new CompletableFuture<>();
+    final CompletableFuture<Void> cancelled = new CompletableFuture<>();
     Q request;
 
     Call(ServerCall<Q, R> rpc, Metadata headers) {
@@ -77,6 +79,11 @@ abstract class FakeBroker {
       halfClosed.complete(null);
     }
 
+    @Override
+    public void onCancel() {
+      cancelled.complete(null);
+    }
+
     void reply(R response) {
       rpc.sendMessage(response);
       end(Status.OK);
@@ -88,6 +95,7 @@ abstract class FakeBroker {
 
     void refuse(String name, boolean retriable) {
       var info = ErrorInfo.newBuilder().setDomain("logcluster").setReason(name);
+      info.putMetadata("code", "1");
       info.putMetadata("retriable", String.valueOf(retriable)).putMetadata("definite", "true");
       var status = com.google.rpc.Status.newBuilder().setCode(Status.Code.UNAVAILABLE.value());
       var error = StatusProto.toStatusException(status.addDetails(Any.pack(info.build())).build());
@@ -108,8 +116,7 @@ abstract class FakeBroker {
     }
     server = builder.build().start();
     address = "127.0.0.1:" + server.getPort();
-    client =
-        connect(Client.builder(address).token(() -> "token-" + tokensIssued.incrementAndGet()));
+    client = connect(options -> options.token(() -> "token-" + tokensIssued.incrementAndGet()));
   }
 
   @AfterEach
@@ -130,8 +137,8 @@ abstract class FakeBroker {
         });
   }
 
-  Client connect(Client.Builder builder) throws Exception {
-    var connecting = async(builder::connect);
+  Client connect(Consumer<Client.Options> options) throws Exception {
+    var connecting = async(() -> Client.connect(address, options));
     // The first attempt can time out while the JVM loads classes.
     while (!connecting.isDone()) {
       @SuppressWarnings("unchecked")

@@ -49,15 +49,15 @@ class ProducerTest extends FakeBroker {
   }
 
   private Call<SendRequest, SendResponse> inFlight() throws Exception {
-    producer.send(VALUE);
+    producer.send(null, VALUE);
     return take(getSendMethod());
   }
 
   @Test
   void aRetryHasTheSameRecordsAndAnAbandonedTokenIsReplaced() throws Exception {
-    var failing = producer.send(VALUE);
+    var failing = producer.send(null, VALUE);
     var first = take(getSendMethod());
-    producer.send(VALUE);
+    producer.send(null, VALUE);
     first.end(Status.UNAVAILABLE);
     var second = take(getSendMethod());
     assertEquals(first.request.getRecordsList(), second.request.getRecordsList());
@@ -77,7 +77,7 @@ class ProducerTest extends FakeBroker {
     var first = inFlight();
     var reused = new byte[1];
     for (reused[0] = 'a'; reused[0] <= 'c'; reused[0]++) {
-      producer.send(reused);
+      producer.send(null, reused);
     }
     first.reply(stored(0));
     take(getSendMethod()).reply(stored());
@@ -90,27 +90,28 @@ class ProducerTest extends FakeBroker {
   }
 
   @Test
-  void aCallbackMayWaitForItsOwnBatchSendAndClose() throws Exception {
-    var first = inFlight();
-    var earlier = producer.send(VALUE);
-    var later = producer.send(VALUE);
+  void aCallbackMaySendIntoAFullBufferAndCloseTheClientButNotFlush() throws Exception {
     var callback =
-        earlier.thenRun(
-            () -> {
-              later.join();
-              producer.send(VALUE).join();
-              producer.close();
-            });
+        producer
+            .send(null, VALUE)
+            .thenRun(
+                () -> {
+                  producer.send(null, VALUE);
+                  assertThrows(IllegalStateException.class, producer::flush);
+                  client.close();
+                });
+    var first = take(getSendMethod());
+    for (int i = 0; i < 16; i++) {
+      producer.send(null, new byte[2 << 20]);
+    }
     first.reply(stored(0));
-    take(getSendMethod()).reply(stored(1, 2));
-    take(getSendMethod()).reply(stored(3));
     callback.get();
   }
 
   @Test
   void closeWaitsForRecordsAndCallbacksDespiteAnInterrupt() throws Exception {
     var gate = new CompletableFuture<Void>();
-    producer.send(VALUE).thenRun(gate::join);
+    producer.send(null, VALUE).thenRun(gate::join);
     var closing =
         async(
             () -> {
@@ -128,9 +129,9 @@ class ProducerTest extends FakeBroker {
   @Test
   void aFullBufferBlocksUntilRecordsAreConfirmed() throws Exception {
     for (int i = 0; i < 16; i++) {
-      producer.send(new byte[2 << 20]);
+      producer.send(null, new byte[2 << 20]);
     }
-    var blocked = async(() -> producer.send(VALUE));
+    var blocked = async(() -> producer.send(null, VALUE));
     assertWaiting(blocked);
     take(getSendMethod()).reply(stored(0));
     blocked.get();
@@ -139,7 +140,7 @@ class ProducerTest extends FakeBroker {
   @Test
   void aRecordThatWasNeverSentFailsDefinitely() throws Exception {
     inFlight().end(Status.DATA_LOSS);
-    var unsent = producer.send(VALUE);
+    var unsent = producer.send(null, VALUE);
     take(getOpenProducerMethod()).end(Status.DATA_LOSS);
     assertTrue(errorOf(unsent).isDefinite());
   }

@@ -9,15 +9,14 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.grpc.Status;
-import java.time.Duration;
 import java.util.Base64;
 import java.util.Collection;
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
 import java.util.stream.LongStream;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
-import logcluster.client.Message;
+import logcluster.client.Outgoing;
+import logcluster.client.Output;
 import logcluster.client.Subscription;
 import logcluster.v1.Acknowledgement;
 import logcluster.v1.PartitionRecords;
@@ -32,7 +31,7 @@ class SubscriptionTest extends FakeBroker {
 
   @BeforeEach
   void open() throws Exception {
-    var opening = async(client.subscription("t", Codec.string()).group("g")::open);
+    var opening = async(() -> client.subscribe("t", Codec.string(), o -> o.setGroup("g")));
     accept(0, 1, 2);
     subscription = opening.get();
   }
@@ -42,10 +41,6 @@ class SubscriptionTest extends FakeBroker {
     var partition = PartitionRecords.newBuilder().setTopic("t");
     LongStream.of(offsets).forEach(offset -> partition.addRecords(record(offset)));
     stream.rpc.sendMessage(SubscribeResponse.newBuilder().addPartitions(partition).build());
-  }
-
-  private List<Message<String>> poll(int count) {
-    return subscription.poll(count, Duration.ofMinutes(1));
   }
 
   private static List<Long> acknowledged(Collection<SubscribeRequest> requests) {
@@ -63,7 +58,7 @@ class SubscriptionTest extends FakeBroker {
   @Test
   void aSecondLoopRepeatsTheRecordThatTheFirstLeft() throws Exception {
     for (var message : subscription) {
-      if (message.offset() == 1) {
+      if (message.record().getOffset() == 1) {
         break;
       }
     }
@@ -75,9 +70,10 @@ class SubscriptionTest extends FakeBroker {
   void closeFromAnotherThreadLetsTheLoopFinishItsRecord() throws Exception {
     var records = subscription.iterator();
     assertTrue(records.hasNext() && records.hasNext());
-    assertEquals(0, records.next().offset());
-    var closing = background(client::close);
-    while (!subscription.isClosed()) {
+    assertEquals(0, records.next().record().getOffset());
+    var closing = new Thread(client::close);
+    closing.start();
+    while (closing.getState() != Thread.State.TIMED_WAITING) {
       Thread.sleep(1);
     }
     assertWaiting(stream.halfClosed);
@@ -87,12 +83,14 @@ class SubscriptionTest extends FakeBroker {
     assertEquals(List.of(0L), acknowledged(stream.later));
     assertWaiting(closingToo);
     stream.end(Status.OK);
-    CompletableFuture.allOf(closing, closingToo).get();
+    closingToo.get();
+    closing.join();
   }
 
   @Test
   void closeRetriesItsCommitAndReportsAFailure() throws Exception {
-    poll(1).get(0).acknowledge();
+    subscription.next(1);
+    subscription.ack();
     var closing = background(subscription::close);
     stream.halfClosed.get();
     stream.end(Status.UNAVAILABLE);
@@ -104,8 +102,8 @@ class SubscriptionTest extends FakeBroker {
 
   @Test
   void expiredCredentialsAreRenewedOnce() throws Exception {
-    poll(3);
-    var polling = async(() -> poll(1));
+    subscription.next(3);
+    var polling = async(() -> subscription.next(1));
     stream.refuse("AuthenticationFailed", false);
     var second = take(getSubscribeMethod());
     assertNotEquals(stream.authorization, second.authorization);
@@ -114,38 +112,36 @@ class SubscriptionTest extends FakeBroker {
   }
 
   @Test
-  void aTransactionCannotOvertakeAFailedOne() throws Exception {
-    var batch = poll(3);
-    var failing = Codec.<String>of(Base64.getDecoder()::decode, String::new);
-    assertThrows(
-        LogClusterException.class,
-        () -> client.transact(batch.get(0), tx -> tx.send("out", failing, null, "?")));
-    assertFalse(client.transact(batch.get(1), tx -> {}));
-    async(() -> poll(1));
+  void anOutputThatCannotBeEncodedWithholdsTheWholeBatch() throws Exception {
+    subscription.next(3);
+    var failing = new Codec<String>(Base64.getDecoder()::decode, String::new);
+    var outputs = List.of(new Output<>("out", failing, new Outgoing<>(null, "?")));
+    assertThrows(LogClusterException.class, () -> subscription.transact(outputs));
+    async(() -> subscription.next(1));
     assertReopensAfter();
   }
 
   @Test
-  void aTransactionWithAnUnknownOutcomeIsNotRepeatedButCanBeSkipped() throws Exception {
-    var message = poll(1).get(0);
-    var first = async(() -> client.transact(message, tx -> {}));
+  void onlyADefiniteFailureAllowsAnotherTransactionButAnyCanBeSkipped() throws Exception {
+    subscription.next(1);
+    var refused = async(() -> subscription.transact(List.of()));
+    take(getTransactMethod()).reply(outcome("REFUSED"));
+    errorOf(refused);
+    var unknown = async(() -> subscription.transact(List.of()));
     take(getTransactMethod()).end(Status.DATA_LOSS);
-    errorOf(first);
-    assertFalse(client.transact(message, tx -> {}));
-    message.acknowledge();
-    async(() -> poll(1));
-    assertReopensAfter(0L);
+    errorOf(unknown);
+    assertFalse(subscription.transact(List.of()));
+    subscription.ack();
+    assertEquals(1, subscription.next(1).get(0).record().getOffset());
   }
 
   @Test
   void theInputOfARunningTransactionCannotBeAcknowledged() throws Exception {
-    var batch = poll(2);
-    async(() -> client.transact(batch.get(0), tx -> {}));
-    take(getTransactMethod());
-    assertThrows(IllegalStateException.class, () -> poll(1));
-    for (var message : batch) {
-      assertThrows(IllegalStateException.class, () -> client.transact(message, tx -> {}));
-      assertThrows(IllegalStateException.class, message::acknowledge);
-    }
+    subscription.next(2);
+    async(() -> subscription.transact(List.of()));
+    assertEquals(2, take(getTransactMethod()).request.getAcknowledgementsCount());
+    assertThrows(IllegalStateException.class, () -> subscription.next(1));
+    assertThrows(IllegalStateException.class, () -> subscription.transact(List.of()));
+    assertThrows(IllegalStateException.class, subscription::ack);
   }
 }

@@ -2,20 +2,21 @@ package logcluster.test;
 
 import static logcluster.v1.MessagingServiceGrpc.getReceiveMethod;
 import static logcluster.v1.MessagingServiceGrpc.getSettleMethod;
+import static logcluster.v1.MessagingServiceGrpc.getTransactMethod;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_DONE;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_EXPIRED;
+import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_FINISHED;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_ACKNOWLEDGE;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_EXTEND;
-import static logcluster.v1.SettleAction.SETTLE_ACTION_RELEASE;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_RETRY;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.grpc.Status;
-import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Semaphore;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
 import logcluster.client.Worker;
@@ -37,14 +38,10 @@ class WorkerTest extends FakeBroker {
         .build();
   }
 
-  private Worker.Builder<String> options() {
-    return client.worker("g", "t", Codec.string());
-  }
-
-  private Worker<String> start(
-      Worker.Builder<String> options, int leaseMs, Worker.Handler<String> handler)
+  private Worker<String> start(int concurrency, int leaseMs, Worker.Handler<String> handler)
       throws Exception {
-    var starting = async(() -> options.start(handler));
+    var options = new Worker.Options("g", concurrency);
+    var starting = async(() -> client.work("t", Codec.string(), options, handler));
     take(getReceiveMethod()).reply(oneJob(leaseMs));
     return starting.get();
   }
@@ -59,7 +56,7 @@ class WorkerTest extends FakeBroker {
   @Test
   void anErrorRetriesTheJobUnderItsName() throws Exception {
     start(
-        options(),
+        1,
         LONG_MS,
         job -> {
           throw new StackOverflowError("deep");
@@ -70,10 +67,7 @@ class WorkerTest extends FakeBroker {
 
   @Test
   void aFailedRejectionDoesNotBecomeAnAcknowledgement() throws Exception {
-    start(
-        options(),
-        LONG_MS,
-        job -> assertThrows(LogClusterException.class, () -> job.reject("bad")));
+    start(1, LONG_MS, job -> assertThrows(LogClusterException.class, () -> job.reject("bad")));
     take(getSettleMethod()).refuse("InvalidRequest", false);
     expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
   }
@@ -81,10 +75,7 @@ class WorkerTest extends FakeBroker {
   @Test
   void aHandlerThatReturnsAfterLosingItsLeaseAcknowledgesNothing() throws Exception {
     var worker =
-        start(
-            options(),
-            600,
-            job -> assertThrows(InterruptedException.class, () -> Thread.sleep(LONG_MS)));
+        start(1, 600, job -> assertThrows(InterruptedException.class, () -> Thread.sleep(LONG_MS)));
     expect(SETTLE_ACTION_EXTEND, RECEIPT_OUTCOME_EXPIRED);
     take(getReceiveMethod()).refuse("GroupAuthorizationFailed", false);
     assertThrows(LogClusterException.class, worker::join);
@@ -93,17 +84,16 @@ class WorkerTest extends FakeBroker {
   }
 
   @Test
-  void aJobThatArrivesAfterAHandlerHasClosedTheWorkerIsReleased() throws Exception {
+  void aHandlerThatClosesTheWorkerCancelsItsReceive() throws Exception {
     var self = new CompletableFuture<Worker<String>>();
-    var worker = start(options().concurrency(2), LONG_MS, job -> self.get().close());
+    var worker = start(2, LONG_MS, job -> self.get().close());
     var lost = take(getReceiveMethod());
     lost.end(Status.UNAVAILABLE);
     var waiting = take(getReceiveMethod());
     assertEquals(lost.request.toBuilder().setIsRetry(true).build(), waiting.request);
     self.complete(worker);
     expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
-    waiting.reply(oneJob(LONG_MS));
-    expect(SETTLE_ACTION_RELEASE, RECEIPT_OUTCOME_DONE);
+    waiting.cancelled.get();
     worker.join();
   }
 
@@ -111,7 +101,7 @@ class WorkerTest extends FakeBroker {
   void aHandlerThatClosesTheClientStillAcknowledgesItsJob() throws Exception {
     var started = new CompletableFuture<Void>();
     start(
-        options(),
+        1,
         LONG_MS,
         job -> {
           started.get();
@@ -122,19 +112,19 @@ class WorkerTest extends FakeBroker {
   }
 
   @Test
-  void closeInterruptsHandlersAfterTheGracePeriod() throws Exception {
-    var steps = new Semaphore(0);
-    var worker =
-        start(
-            options().gracePeriod(Duration.ZERO),
-            LONG_MS,
-            job -> {
-              steps.release();
-              assertThrows(InterruptedException.class, () -> Thread.sleep(LONG_MS));
-              steps.release();
-            });
-    steps.acquire();
-    worker.close();
-    steps.acquire();
+  void aLeaseThatItsOwnTransactionEndsIsNotLost() throws Exception {
+    var committed = new CompletableFuture<Boolean>();
+    start(1, 3_000, job -> committed.complete(job.transact(List.of()) && !Thread.interrupted()));
+    var transaction = take(getTransactMethod());
+    expect(SETTLE_ACTION_EXTEND, RECEIPT_OUTCOME_FINISHED);
+    assertWaiting(transaction.cancelled);
+    transaction.reply(outcome("COMMITTED"));
+    assertTrue(committed.get());
+  }
+
+  @Test
+  void aHandlerThatReturnsInterruptedIsRetried() throws Exception {
+    start(1, LONG_MS, job -> Thread.currentThread().interrupt());
+    expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
   }
 }
