@@ -37,10 +37,12 @@ public final class Client implements AutoCloseable {
   final Deque<ByteString> transactionTokens = new ConcurrentLinkedDeque<>();
   final Connection connection;
   final Duration timeout;
+  final String transactionalIdPrefix;
 
   private Client(Options options) {
     connection = new Connection(options);
     timeout = options.timeout;
+    transactionalIdPrefix = options.transactionalIdPrefix;
     try {
       verify();
     } catch (RuntimeException e) {
@@ -162,6 +164,7 @@ public final class Client implements AutoCloseable {
     ChannelCredentials credentials = PLAINTEXT;
     Supplier<String> authorization;
     String clientId = "logcluster-java";
+    String transactionalIdPrefix = "";
     Duration timeout = Duration.ofMinutes(2);
 
     private Options(String addresses) {
@@ -190,6 +193,12 @@ public final class Client implements AutoCloseable {
     /** Names this application in quotas, group descriptions and logs. */
     public Options clientId(String clientId) {
       this.clientId = clientId;
+      return this;
+    }
+
+    /** Sets how transactional IDs start, for ACLs. The default is the user's name and a dot. */
+    public Options transactionalIdPrefix(String prefix) {
+      transactionalIdPrefix = prefix;
       return this;
     }
 

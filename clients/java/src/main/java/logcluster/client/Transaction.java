@@ -30,6 +30,7 @@ final class Transaction {
     if (request.build().getSerializedSize() > 16 << 20) {
       throw Failure.TOO_LARGE.error("the transaction exceeds 16 MiB", null);
     }
+    request.setTransactionalIdPrefix(client.transactionalIdPrefix);
     request.setToken(requireNonNullElse(client.transactionTokens.poll(), ByteString.EMPTY));
     try {
       spent = true;

@@ -62,6 +62,14 @@ class ClientTest extends FakeBroker {
   }
 
   @Test
+  void transactionsUseTheConfiguredPrefix() throws Exception {
+    try (var other = connect(options -> options.transactionalIdPrefix("shop."))) {
+      background(() -> other.transact(List.of()));
+      assertEquals("shop.", take(getTransactMethod()).request.getTransactionalIdPrefix());
+    }
+  }
+
+  @Test
   void anOldBrokerIsExplained() throws Exception {
     var opening = async(() -> client.producer("t", Codec.string()));
     take(getOpenProducerMethod()).end(Status.UNIMPLEMENTED);
