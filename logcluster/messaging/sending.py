@@ -62,7 +62,7 @@ class Sending:
         else:
             nonce = backend.entropy.random_id()[:8]
             token = ProducerToken(nonce, 0, 0, await self._ids.take(), 0, layout_of(topic, rotation=0), {})
-        return pb.OpenProducerResponse(token=self._for_next_call(caller, topic, token).encode())
+        return pb.OpenProducerResponse(token=(await self._for_next_call(caller, topic, token)).encode())
 
     async def send(self, caller: Caller, request: pb.SendRequest, *, timeout_ms: int) -> pb.SendResponse:
         """Store the first records of a request. Cancellation: any of them may be stored."""
@@ -78,7 +78,7 @@ class Sending:
         topic = await backend.topic(caller, Operation.WRITE_TOPIC, request.topic)
         if not request.is_retry and token.layout != self._layout(caller, topic, token):
             # The client must hold the new layout before it is used, or a retry would use the old one.
-            return _response(self._for_next_call(caller, topic, token))
+            return _response(await self._for_next_call(caller, topic, token))
         if token.layout.topic_id != topic.topic_id:
             raise UnknownTopicId(f"topic {topic.name!r} was deleted and created again during the call")
 
@@ -101,7 +101,7 @@ class Sending:
         token = token._replace(sequences=appender.sequences)
         if errors or len(token.sequences) > SEQUENCES_MAX:
             token = await self._in_next_epoch(token)
-        response = _response(self._for_next_call(caller, topic, token), appender.throttle_ms)
+        response = _response(await self._for_next_call(caller, topic, token), appender.throttle_ms)
         _add_results(response, packing, is_retry=request.is_retry)
         return response
 
@@ -109,7 +109,10 @@ class Sending:
         call_bytes_max = int(min(CALL_SIZE_BYTES_MAX, QUOTA_SECONDS_PER_CALL * self._quotas.producer_rate(caller)))
         return layout_of(topic, rotation=int.from_bytes(token.nonce) + token.call_number, call_bytes_max=call_bytes_max)
 
-    def _for_next_call(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> ProducerToken:
+    async def _for_next_call(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> ProducerToken:
+        if token.layout.topic_id != topic.topic_id:
+            # The token may be from another cluster, whose producer IDs this one gives to other clients.
+            token = token._replace(producer_id=await self._ids.take(), producer_epoch=0, sequences={})
         token = token._replace(call_number=token.call_number + 1, metadata_offset=self._backend.image().offset)
         return token._replace(layout=self._layout(caller, topic, token))
 

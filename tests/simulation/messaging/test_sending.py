@@ -239,3 +239,14 @@ async def test_only_nodes_call_on_behalf_of_others_and_only_public_methods(teams
         await via[0].stub.OpenProducer(
             pb.OpenProducerRequest(topic="t"), metadata=[(ON_BEHALF_OF_KEY, encode_caller(ROOT))]
         )
+
+
+@with_topic(brokers=1)
+async def test_a_token_from_another_cluster_is_not_taken_for_a_producer_of_this_one(teams, via):
+    local = decode_token(await open_token(via[0]))
+    await send(via[0], local._replace(producer_epoch=1).encode(), [Record(value=b"local")])
+    foreign = local._replace(layout=local.layout._replace(topic_id=bytes(16)))
+    renewed = await send(via[0], foreign._replace(producer_epoch=1).encode(), [])
+    await send(via[0], renewed.token, [Record(value=b"renewed")])
+    await send(via[0], await open_token(via[0], foreign.encode()), [Record(value=b"reopened")])
+    assert await teams.values("t") == [b"local", b"renewed", b"reopened"]
