@@ -46,12 +46,12 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
 
   /** @internal */
   constructor(connection: Connection, topics: string[], codec: Codec<T>, options: SubscribeOptions) {
-    const { group = "", start = "earliest", partitions = [], maxUnacknowledged = 2_000, signal } = options;
+    const { group, start = "earliest", partitions = [], maxUnacknowledged = 2_000, signal } = options;
     this.#connection = connection;
     this.#codec = codec;
     this.#options = {
       topics,
-      group,
+      group: group ?? "",
       subscriberId: randomUUID(),
       partitions: partitions.map((partition) => integer("partition", partition)),
       maxUnacknowledged: integer("maxUnacknowledged", maxUnacknowledged, 1),

@@ -228,6 +228,12 @@ describe("a subscription", SUITE, () => {
     assert.ok(broker.streams.length < 60);
   });
 
+  it("takes a null group for none", async () => {
+    await using broker = await FakeBroker.start();
+    await broker.client.subscribe("t", string, { group: null as never });
+    assert.equal(broker.stream.requests[0]!.options!.group, "");
+  });
+
   it("refuses a second reader", async () => {
     await using broker = await FakeBroker.start();
     broker.log = [];
