@@ -29,7 +29,7 @@ func (l library) read(yield func(int, int64) bool) {
 	config := logcluster.SubscribeConfig{Topics: []string{*topic}, Group: *topic}
 	subscription := must(logcluster.Subscribe(ctx, l.client, logcluster.Bytes(), config))
 	for message, err := range subscription.Messages(ctx) {
-		if check(err); !yield(message.Partition, message.Offset) {
+		if check(err); !yield(int(message.Partition), message.Offset) {
 			break
 		}
 	}

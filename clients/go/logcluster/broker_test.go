@@ -56,11 +56,11 @@ func scenario(t *testing.T, name string, test func(*broker), configure ...func(*
 				b.calls[method] = make(chan *call)
 			}
 			listener := bufconn.Listen(1 << 16)
-			server := grpc.NewServer(grpc.UnknownServiceHandler(b.serve))
+			server := grpc.NewServer(grpc.UnknownServiceHandler(b.serve), grpc.MaxRecvMsgSize(16<<20))
 			go server.Serve(listener)
 			defer server.Stop()
 			b.config = logcluster.Config{Address: "localhost:1", Logger: slog.New(slog.DiscardHandler)}
-			b.config.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			*logcluster.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 				if b.dials.Add(1); b.down.Load() || address != "localhost:1" {
 					return nil, errors.New("connection refused")
 				}
@@ -145,7 +145,8 @@ func refuse(name logcluster.ErrorName, retryAfter time.Duration) error {
 	return must(status.New(codes.Aborted, "refused").WithDetails(&errdetails.ErrorInfo{
 		Domain: "logcluster", Reason: string(name),
 		Metadata: map[string]string{
-			"definite": "true", "retriable": fmt.Sprint(retryAfter > 0), "retry_after_ms": fmt.Sprint(retryAfter.Milliseconds()),
+			"definite": "true", "retriable": fmt.Sprint(retryAfter > 0),
+			"retry_after_ms": fmt.Sprint(retryAfter.Milliseconds()),
 		},
 	})).Err()
 }

@@ -2,7 +2,7 @@
 // through one load balancer in front of all of them.
 //
 // [Connect] returns a [Client]. With it, [NewProducer] writes to a topic, [Subscribe] reads topics,
-// [Work] processes a queue, and [Client.Transact] writes results and acknowledges their inputs
+// [Work] processes a queue, and [Subscription.Transact] writes results and acknowledges their inputs
 // atomically. A [Codec] converts values to and from bytes.
 //
 // Every call reconnects and retries when a broker fails, and a retry stores nothing twice. An
@@ -11,16 +11,19 @@ package logcluster
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"crypto/tls"
 	"errors"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 
 	pb "logcluster.example/clients/go/logclusterv1"
 )
@@ -41,89 +44,50 @@ type Config struct {
 	ClientID string
 	// Timeout is how long a request is retried. The default is two minutes.
 	Timeout time.Duration
-	// BufferBytes limits the unconfirmed records of each producer. The default is 32 MiB.
-	BufferBytes int
 	// TransactionalIDPrefix starts the IDs that [Client.Transact] uses. The default is the user's
 	// name and a dot.
 	TransactionalIDPrefix string
 	// Logger receives warnings about retries and failed jobs. The default is [slog.Default].
 	Logger *slog.Logger
-
-	// Dial replaces the TCP dialer, for example to use a tunnel.
-	Dial func(ctx context.Context, address string) (net.Conn, error)
-}
-
-// addresses validates the configuration and splits its Address.
-func (c *Config) addresses() ([]string, error) {
-	switch {
-	case c.Timeout < 0 || c.BufferBytes < 0:
-		return nil, refusal(ErrInvalidConfig, "Timeout and BufferBytes must not be negative")
-	case c.User == "" && c.Password != "":
-		return nil, refusal(ErrInvalidConfig, "Password requires User")
-	case c.User != "" && c.Token != nil:
-		return nil, refusal(ErrInvalidConfig, "set either User or Token")
-	case !isPrintableASCII(c.ClientID):
-		return nil, refusal(ErrInvalidConfig, "ClientID must be printable ASCII")
-	}
-	addresses := strings.Split(strings.ReplaceAll(c.Address, " ", ""), ",")
-	for _, address := range addresses {
-		host, _, err := net.SplitHostPort(address)
-		if err != nil {
-			return nil, refusal(ErrInvalidConfig, "the address %q is not of the form host:port", address)
-		}
-		loopback := host == "localhost" || net.ParseIP(host).IsLoopback()
-		if (c.User != "" || c.Token != nil) && c.TLS == nil && !loopback {
-			return nil, refusal(ErrInvalidConfig, "credentials for %s require TLS; set Config.TLS", address)
-		}
-	}
-	return addresses, nil
 }
 
 // A Client is a connection to a cluster. It is safe for concurrent use, and one is usually enough.
 type Client struct {
-	config    Config
-	addresses []string
-	ctx       context.Context // ends all requests
-	abort     context.CancelCauseFunc
-	close     func() error
+	config     Config
+	ctx        context.Context // ends all requests
+	abort      context.CancelFunc
+	close      func() error
+	idleTokens chan []byte // for transactions
 
-	mu         sync.Mutex
-	conn       *connection // nil if the next request must dial
-	dials      int
-	closers    [stages]map[any]func() error // a stage's map is nil once it is closing
-	idleTokens [][]byte                     // for Transact
+	mu        sync.Mutex
+	addresses []string         // the first one is dialed next
+	conn      *grpc.ClientConn // nil if the next request must dial
+	closers   list.List        // of func() error
 }
 
-// A client closes in stages: handlers may still write, and outputs are stored before their inputs
-// are committed.
-const (
-	stageWorkers = iota
-	stageWriters
-	stageSubscriptions
-	stages
-)
+// dial replaces the TCP dialer in tests.
+var dial func(context.Context, string) (net.Conn, error)
 
 // Connect verifies the address and the credentials, and gives up after about five seconds. The
 // context applies only to this call.
 func Connect(ctx context.Context, config Config) (*Client, error) {
-	addresses, err := config.addresses()
-	if err != nil {
-		return nil, err
+	addresses := strings.Split(strings.ReplaceAll(config.Address, " ", ""), ",")
+	for _, address := range addresses {
+		host, _, _ := net.SplitHostPort(address)
+		loopback := host == "localhost" || net.ParseIP(host).IsLoopback()
+		if (config.User != "" || config.Token != nil) && config.TLS == nil && !loopback {
+			return nil, refusal(ErrInvalidConfig, "credentials for %q require TLS; set Config.TLS", address)
+		}
 	}
-	config.ClientID = cmp.Or(config.ClientID, "logcluster-go")
 	config.Timeout = min(cmp.Or(config.Timeout, 2*time.Minute), forever)
-	config.BufferBytes = cmp.Or(config.BufferBytes, 32<<20)
 	config.Logger = cmp.Or(config.Logger, slog.Default())
-	c := &Client{config: config, addresses: addresses}
-	c.ctx, c.abort = context.WithCancelCause(context.Background())
+	c := &Client{config: config, addresses: addresses, idleTokens: make(chan []byte, 1_000)}
+	c.ctx, c.abort = context.WithCancel(context.Background())
 	c.close = sync.OnceValue(c.closeAll)
-	for stage := range c.closers {
-		c.closers[stage] = map[any]func() error{}
-	}
-	r := c.retrier(min(connectTimeout, config.Timeout))
-	r.patience = connectTimeout / 2 // leaves time for a second broker if the first one hangs
-	r.quiet = true
-	err = r.call(ctx, pb.AuthenticationService_WhoAmI_FullMethodName, &pb.WhoAmIRequest{}, &pb.WhoAmIResponse{})
+	err := c.retry(ctx, min(minPatience, config.Timeout), func(op *operation) error {
+		op.patience = minPatience / 2 // leaves time for a second broker if the first one hangs
+		return op.call(pb.AuthenticationService_WhoAmI_FullMethodName, &pb.WhoAmIRequest{}, &pb.WhoAmIResponse{})
+	})
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -137,55 +101,72 @@ func (c *Client) Close() error { return c.close() }
 
 // Shutdown is like [Client.Close], but when ctx ends, it cancels all requests and handlers.
 func (c *Client) Shutdown(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { c.abort(errAborted) })
-	defer stop()
+	defer context.AfterFunc(ctx, c.disconnect)()
 	return c.Close()
 }
 
-func (c *Client) closeAll() error {
-	var all []error
-	for stage := range stages {
+func (c *Client) closeAll() (err error) {
+	defer c.disconnect()
+	for {
 		c.mu.Lock()
-		closers := slices.Collect(maps.Values(c.closers[stage]))
-		c.closers[stage] = nil
+		next := c.closers.Front()
 		c.mu.Unlock()
-		errs := make([]error, len(closers))
-		var wg sync.WaitGroup
-		for i, closer := range closers {
-			wg.Go(func() { errs[i] = closer() })
+		if next == nil {
+			return err
 		}
-		wg.Wait()
-		all = append(all, errs...)
+		err = errors.Join(err, next.Value.(func() error)())
 	}
-	c.abort(errAborted)
+}
+
+// track inserts a closer into the list. The result runs it once, and removes it.
+func (c *Client) track(insert func(any) *list.Element, closer func() error) func() error {
+	var entry *list.Element
+	once := sync.OnceValue(func() error {
+		err := closer()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.closers.Remove(entry)
+		return err
+	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.conn != nil {
+	entry = insert(once)
+	return once
+}
+
+func (c *Client) disconnect() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.abort(); c.conn != nil {
 		c.conn.Close()
 	}
-	return errors.Join(all...)
 }
 
-// register makes Close call closer, unless the owner is unregistered first.
-func (c *Client) register(stage int, owner any, closer func() error) error {
+func (c *Client) connection() (_ *grpc.ClientConn, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closers[stage] == nil {
-		return refusal(ErrClosed, "the client is closed")
+	if c.conn != nil || c.ctx.Err() != nil {
+		return c.conn, c.ctx.Err()
 	}
-	c.closers[stage][owner] = closer
-	return nil
+	security := insecure.NewCredentials()
+	if c.config.TLS != nil {
+		security = credentials.NewTLS(c.config.TLS)
+	}
+	c.conn, err = grpc.NewClient("passthrough:///"+c.addresses[0],
+		grpc.WithTransportCredentials(security), grpc.WithUserAgent(cmp.Or(c.config.ClientID, "logcluster-go")),
+		grpc.WithContextDialer(dial), grpc.WithNoProxy(), grpc.WithDisableRetry(),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)))
+	c.addresses = append(c.addresses[1:], c.addresses[0])
+	return c.conn, err
 }
 
-func (c *Client) unregister(stage int, owner any) {
+// discard closes a failed connection, whose other requests then retry. gRPC's own reconnection
+// would back off, although the next dial may reach another broker.
+func (c *Client) discard(conn *grpc.ClientConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.closers[stage], owner)
-}
-
-// bind returns a context that also ends when the client is aborted.
-func (c *Client) bind(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(c.ctx, func() { cancel(errAborted) })
-	return ctx, func() { stop(); cancel(nil) }
+	if c.conn == conn {
+		c.conn = nil
+		go conn.Close() // takes seconds if the peer has stopped reading
+	}
 }

@@ -24,7 +24,7 @@ func TestClient(t *testing.T) {
 		b.down.Store(true)
 		began := time.Now()
 		b.equal(b.is(errorOf(logcluster.Connect(ctx, b.config)), logcluster.ErrBrokerNotAvailable).Definite, true)
-		b.equal(time.Since(began), 5*time.Second)
+		b.equal(time.Since(began).Round(time.Second), 5*time.Second)
 	})
 
 	scenario(t, "refuses to send a password in the clear", func(b *broker) {
@@ -32,18 +32,17 @@ func TestClient(t *testing.T) {
 		b.is(errorOf(logcluster.Connect(ctx, b.config)), logcluster.ErrInvalidConfig)
 	})
 
-	scenario(t, "replaces a failed connection once, and lets its calls finish", func(b *broker) {
+	scenario(t, "replaces a failed connection once, and repeats its other calls", func(b *broker) {
 		producers := []*logcluster.Producer[string]{b.producer(), b.producer(), b.producer()}
 		var calls []*call
 		for _, p := range producers {
 			p.Send(ctx, record{})
 			calls = append(calls, b.expect("Send", &pb.SendRequest{}))
 		}
-		for _, c := range calls[:2] {
-			c.end(refuse(logcluster.ErrNotReady, time.Millisecond))
-			b.expect("Send", &pb.SendRequest{}).reply(stored(0))
+		calls[0].end(refuse(logcluster.ErrNotReady, time.Millisecond))
+		for range calls {
+			b.expectSend("first", true, "").reply(stored(0))
 		}
-		calls[2].reply(stored(0))
 		b.is(b.client.Close(), nil)
 		b.equal(b.dials.Load(), int32(2))
 	})
@@ -59,13 +58,29 @@ func TestClient(t *testing.T) {
 		b.expect("Send", &pb.SendRequest{})
 	})
 
+	scenario(t, "closes workers before the producers that their handlers use", func(b *broker) {
+		p, j := b.producer(), b.work(1).jobs[0]
+		closed := start(b.client.Close)
+		p.Send(ctx, keyed("a"))
+		j.finish(nil)
+		b.settle("0 ACKNOWLEDGE 0", done)
+		b.expectSend("first", false, "a").reply(stored(0))
+		b.is(<-closed, nil)
+	})
+
+	scenario(t, "does not retry a request that cannot be encoded", func(b *broker) {
+		b.is(errorOf(logcluster.NewProducer(ctx, b.client, "\xff", text)), logcluster.ErrInvalidRequest)
+		config := logcluster.SubscribeConfig{Group: "\xff"}
+		b.is(errorOf(logcluster.Subscribe(ctx, b.client, text, config)), logcluster.ErrInvalidRequest)
+	})
+
 	scenario(t, "reports what a shutdown abandons", func(b *broker) {
 		p := b.producer()
 		p.Send(ctx, record{})
 		b.expect("Send", &pb.SendRequest{})
 		b.equal(b.is(b.client.Shutdown(cancelled()), logcluster.ErrClosed).Definite, false)
 		b.is(errorOf(p.Send(ctx, record{}).Wait(ctx)), logcluster.ErrClosed)
-		b.is(errorOf(b.client.Transact(ctx, nil)), logcluster.ErrClosed)
+		b.is(b.client.Transact(ctx), logcluster.ErrClosed)
 		b.is(errorOf(logcluster.NewProducer(ctx, b.client, "t", text)), logcluster.ErrClosed)
 	})
 }

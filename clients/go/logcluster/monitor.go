@@ -14,7 +14,7 @@ type monitor struct {
 // await releases the lock until ready returns true or ctx ends. The caller holds the lock.
 func (m *monitor) await(ctx context.Context, ready func() bool) error {
 	for !ready() {
-		if err := contextError(ctx); err != nil {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if m.changed == nil {

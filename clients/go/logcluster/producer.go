@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	pb "logcluster.example/clients/go/logclusterv1"
 )
 
 const (
+	bufferBytes       = 32 << 20
 	firstRequestBytes = 3 << 20
+	maxRequestRecords = 10_000
 	recordOverhead    = 256 // the memory of a buffered record besides its data
 )
 
@@ -22,9 +23,8 @@ type Producer[T any] struct {
 	topic  string
 	codec  Codec[T]
 	close  func() error
-	sender sync.WaitGroup
 
-	// Owned by the sender goroutine.
+	// Owned by drain, which runs while the queue is not empty.
 	token     []byte
 	abandoned bool // the token must be exchanged before the next request
 	maxBytes  int  // of the next request, as the broker advises
@@ -63,24 +63,14 @@ func (r *Result) done() bool { return r.record == nil }
 
 // NewProducer opens a producer for an existing topic. The context applies only to this call.
 func NewProducer[T any](ctx context.Context, client *Client, topic string, codec Codec[T]) (*Producer[T], error) {
-	if codec.Encode == nil {
-		return nil, refusal(ErrInvalidConfig, "the codec has no Encode function")
-	}
 	p := &Producer[T]{client: client, topic: topic, codec: codec}
 	if err := p.open(ctx); err != nil {
 		return nil, err
 	}
-	p.close = sync.OnceValue(func() error {
-		defer client.unregister(stageWriters, p)
+	p.close = client.track(client.closers.PushBack, func() error {
 		p.mu.update(func() { p.closed = true })
-		defer p.sender.Wait()
 		return p.Flush(context.Background())
 	})
-	p.sender.Go(p.run)
-	if err := client.register(stageWriters, p, p.close); err != nil {
-		p.Close()
-		return nil, err
-	}
 	return p, nil
 }
 
@@ -93,7 +83,7 @@ func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
-		err = p.mu.await(ctx, func() bool { return p.closed || p.buffered < p.client.config.BufferBytes })
+		err = p.mu.await(ctx, func() bool { return p.closed || p.buffered < bufferBytes })
 	}
 	if err == nil && p.closed {
 		err = refusal(ErrClosed, "the producer is closed")
@@ -105,7 +95,7 @@ func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 	result := &Result{mu: &p.mu, record: encoded, size: size}
 	p.buffered += size + recordOverhead
 	if p.queue = append(p.queue, result); len(p.queue) == 1 {
-		p.mu.broadcast()
+		go p.drain(p.queue)
 	}
 	return result
 }
@@ -131,7 +121,7 @@ func (p *Producer[T]) Flush(ctx context.Context) error {
 func (p *Producer[T]) Close() error { return p.close() }
 
 func (p *Producer[T]) noteFailure(err error) {
-	if p.failed == p.reported || isDefinite(p.failure) && !isDefinite(err) {
+	if e, ok := err.(*Error); p.failed == p.reported || ok && !e.Definite {
 		p.failure = err
 	}
 	p.failed++
@@ -139,115 +129,84 @@ func (p *Producer[T]) noteFailure(err error) {
 
 func (p *Producer[T]) open(ctx context.Context) error {
 	request, response := &pb.OpenProducerRequest{Topic: p.topic, AbandonedToken: p.token}, &pb.OpenProducerResponse{}
-	r := p.client.retrier(p.client.config.Timeout)
-	if err := r.call(ctx, pb.MessagingService_OpenProducer_FullMethodName, request, response); err != nil {
-		return unsent(err)
+	err := p.client.retry(ctx, p.client.config.Timeout, func(op *operation) error {
+		return op.call(pb.MessagingService_OpenProducer_FullMethodName, request, response)
+	})
+	if err == nil {
+		p.token = response.Token
 	}
-	p.token, p.abandoned = response.Token, false
-	return nil
+	return err
 }
 
-func (p *Producer[T]) run() {
-	for {
-		p.mu.Lock()
-		p.mu.until(func() bool { return len(p.queue) > 0 || p.closed })
-		waiting := p.queue
-		p.mu.Unlock()
-		if len(waiting) == 0 {
-			return
+func (p *Producer[T]) drain(waiting []*Result) {
+	for len(waiting) > 0 {
+		n, err := p.send(waiting)
+		p.abandoned = err != nil
+		// After a timeout or without a token, the unsent records fail too, instead of each request
+		// waiting for its own timeout.
+		unsent, finished := err, n
+		if e, ok := err.(*Error); ok && (e.Retriable || n == 0) {
+			unsent, finished = e.withDefinite(true), len(waiting)
 		}
-		finished := waiting[:p.deliver(waiting)]
 		p.mu.update(func() {
-			for _, result := range finished {
-				result.record = nil
+			for i, result := range waiting[:finished] {
+				if i == n {
+					err = unsent
+				}
+				result.record, result.err = nil, cmp.Or(err, result.err)
 				p.buffered -= result.size + recordOverhead
 				if result.err != nil {
 					p.noteFailure(result.err)
 				}
 			}
-			clear(p.queue[:len(finished)])
-			p.queue = p.queue[len(finished):]
+			clear(p.queue[:finished])
+			p.queue = p.queue[finished:]
+			waiting = p.queue
 		})
 	}
 }
 
-// deliver sets the outcomes of the first waiting records, and returns their number.
-func (p *Producer[T]) deliver(waiting []*Result) int {
-	records := make([]*pb.OutgoingRecord, 0, min(len(waiting), maxRequestRecords))
-	size := 0
-	for _, result := range waiting[:cap(records)] {
-		if size += result.size; size > cmp.Or(p.maxBytes, firstRequestBytes) && len(records) > 0 {
-			break
-		}
-		records = append(records, result.record)
-	}
-	n, err := p.send(p.client.ctx, records, waiting)
-	if err == nil {
-		return n
-	}
-	p.abandoned = true
-	for _, result := range waiting[:len(records)] {
-		result.err = err
-	}
-	if e, ok := err.(*Error); !ok || !e.Retriable {
-		return len(records)
-	}
-	// The others have waited for the whole timeout too.
-	err = unsent(err)
-	for _, result := range waiting[len(records):] {
-		result.err = err
-	}
-	return len(waiting)
-}
-
-// send repeats a request until the broker has decided on at least one record.
-func (p *Producer[T]) send(ctx context.Context, records []*pb.OutgoingRecord, results []*Result) (int, error) {
-	if err := p.throttle(ctx); err != nil {
-		return 0, unsent(err)
-	}
+// send sets the outcomes of the first waiting records, and returns their number. With an error,
+// that is the number of records in the failed request.
+func (p *Producer[T]) send(waiting []*Result) (int, error) {
+	ctx := p.client.ctx
+	sleep(ctx, time.Until(p.notBefore))
 	if p.abandoned {
 		if err := p.open(ctx); err != nil {
 			return 0, err
 		}
 	}
-	request, response := &pb.SendRequest{Topic: p.topic, Records: records}, &pb.SendResponse{}
-	r := p.client.retrier(p.client.config.Timeout)
-	r.prepare = func(isRetry bool) {
-		request.Token, request.IsRetry, request.TimeoutMs = p.token, isRetry, millis(time.Until(r.deadline))
+	request, response, size := &pb.SendRequest{Topic: p.topic}, &pb.SendResponse{}, 0
+	for i, result := range waiting[:min(len(waiting), maxRequestRecords)] {
+		if size += result.size; size > cmp.Or(p.maxBytes, firstRequestBytes) && i > 0 {
+			break
+		}
+		request.Records = append(request.Records, result.record)
 	}
-	for {
-		if err := r.call(ctx, pb.MessagingService_Send_FullMethodName, request, response); err != nil {
-			return 0, err
+	err := p.client.retry(ctx, p.client.config.Timeout, func(op *operation) error {
+		request.Token, request.TimeoutMs = p.token, max(millis(time.Until(op.deadline)), 1)
+		err := op.call(pb.MessagingService_Send_FullMethodName, request, response)
+		if request.IsRetry = err != nil; err != nil {
+			return err
 		}
 		p.token, p.maxBytes = response.Token, int(response.MaxBytes)
 		p.notBefore = time.Now().Add(time.Duration(response.ThrottleMs) * time.Millisecond)
-		if n := len(response.Offsets); n > 0 {
-			return n, setOutcomes(results[:len(records)], response, r)
+		if len(response.Offsets) == 0 {
+			sleep(ctx, time.Until(p.notBefore))
+			return errAgain
 		}
-		if err := cmp.Or(r.repeat(ctx), p.throttle(ctx)); err != nil {
-			return 0, err
+		for _, failure := range response.Failures {
+			for _, i := range failure.Indexes {
+				waiting[i].err = fromDetail(failure.Error).withDefinite(failure.Error.GetDefinite() && !op.uncertain)
+			}
 		}
-	}
-}
-
-func (p *Producer[T]) throttle(ctx context.Context) error { return sleep(ctx, time.Until(p.notBefore)) }
-
-func setOutcomes(results []*Result, response *pb.SendResponse, r *retrier) error {
-	n := len(response.Offsets)
-	if n > len(results) || n != len(response.Partitions) {
-		return malformedResponse()
+		return nil
+	})
+	if err != nil {
+		return len(request.Records), err
 	}
 	for i, offset := range response.Offsets {
-		results[i].position = Position{int(response.Partitions[i]), offset}
+		waiting[i].position = Position{response.Partitions[i], offset}
 	}
-	for _, failure := range response.Failures {
-		err := r.qualify(fromDetail(failure.Error))
-		for _, i := range failure.Indexes {
-			if i < 0 || int(i) >= n {
-				return malformedResponse()
-			}
-			results[i].err = err
-		}
-	}
-	return nil
+	return len(response.Offsets), nil
 }

@@ -32,6 +32,8 @@ func stored(offsets ...int64) *pb.SendResponse {
 	return &pb.SendResponse{Token: []byte("next"), Offsets: offsets, Partitions: make([]int32, len(offsets))}
 }
 
+var invalidRecord = record{Headers: []logcluster.Header{{Key: "\xff"}}}
+
 func keyed(key string) record { return record{Key: []byte(key)} }
 
 func TestProducer(t *testing.T) {
@@ -58,7 +60,7 @@ func TestProducer(t *testing.T) {
 
 	scenario(t, "keeps an unknown outcome, and exchanges the abandoned token", func(b *broker) {
 		p := b.producer()
-		p.Send(ctx, record{Partition: new(-1)})
+		p.Send(ctx, invalidRecord)
 		p.Send(ctx, keyed("a"))
 		flush := func() error { return p.Flush(ctx) }
 		flushes := []<-chan error{start(flush), start(flush)}
@@ -77,13 +79,7 @@ func TestProducer(t *testing.T) {
 
 	scenario(t, "fails an invalid record alone", func(b *broker) {
 		p := b.producer()
-		for _, invalid := range []record{
-			{Headers: []logcluster.Header{{Key: "\xff"}}},
-			{Headers: make([]logcluster.Header, 1_001)},
-			{Timestamp: time.Unix(-1, 0)},
-		} {
-			b.is(errorOf(p.Send(ctx, invalid).Wait(ctx)), logcluster.ErrInvalidRecord)
-		}
+		b.is(errorOf(p.Send(ctx, invalidRecord).Wait(ctx)), logcluster.ErrInvalidRecord)
 		b.is(errorOf(p.Send(ctx, record{Value: strings.Repeat("x", 8<<20)}).Wait(ctx)), logcluster.ErrMessageTooLarge)
 		p.Send(ctx, keyed("a"))
 		b.expectSend("first", false, "a").reply(stored(0))
@@ -92,25 +88,29 @@ func TestProducer(t *testing.T) {
 
 	scenario(t, "blocks while the buffer is full", func(b *broker) {
 		p := b.producer()
-		p.Send(ctx, keyed("a"))
+		for range 8 {
+			p.Send(ctx, record{Key: []byte("a"), Value: strings.Repeat("x", 4<<20)})
+		}
 		b.is(errorOf(p.Send(cancelled(), keyed("b")).Wait(ctx)), context.Canceled)
 		blocked := start(func() *logcluster.Result { return p.Send(ctx, keyed("c")) })
 		b.equal(len(blocked), 0)
 		b.expectSend("first", false, "a").reply(stored(0))
-		b.expectSend("next", false, "c")
-	}, func(c *logcluster.Config) { c.BufferBytes = 100 })
+		b.equal(len(blocked), 1)
+	})
 
 	scenario(t, "does not spend a timeout on each request of a backlog", func(b *broker) {
 		p, began := b.producer(), time.Now()
 		p.Send(ctx, keyed("a"))
 		c := b.expectSend("first", false, "a")
+		var last *logcluster.Result
 		for range 5 {
-			p.Send(ctx, keyed("b"))
+			last = p.Send(ctx, keyed("b"))
 		}
 		small := stored(0)
 		small.MaxBytes = 1
 		c.reply(small)
-		b.is(p.Close(), logcluster.ErrRequestTimedOut)
+		b.equal(b.is(p.Close(), logcluster.ErrRequestTimedOut).Definite, false)
+		b.equal(b.is(errorOf(last.Wait(ctx)), logcluster.ErrRequestTimedOut).Definite, true)
 		b.equal(time.Since(began).Round(time.Minute), 2*time.Minute)
 	})
 

@@ -2,8 +2,6 @@ package logcluster
 
 import (
 	"bytes"
-	"fmt"
-	"math"
 	"time"
 	"unicode/utf8"
 
@@ -12,12 +10,7 @@ import (
 	pb "logcluster.example/clients/go/logclusterv1"
 )
 
-const (
-	maxHeaders        = 1_000
-	maxRecordBytes    = 8 << 20
-	maxRequestRecords = 10_000
-	maxMessageBytes   = 16 << 20
-)
+const maxRecordBytes, maxMessageBytes = 8 << 20, 16 << 20
 
 // A Header is a record's metadata. Keys may repeat, and a nil Value differs from an empty one.
 type Header struct {
@@ -32,18 +25,18 @@ type Record[T any] struct {
 	Tombstone bool // writes no value, which deletes the key from a compacted topic
 	Headers   []Header
 	Timestamp time.Time     // the default is the broker's time
-	Partition *int          // overrides the choice by key, for example new(3)
+	Partition *int32        // overrides the choice by key, for example new(int32(3))
 	Delay     time.Duration // the record enters its topic this long after the call to Send
 }
 
 // A Position is the place of a record in its topic.
 type Position struct {
-	Partition int
+	Partition int32
 	Offset    int64 // -1 for a record that was sent with a delay
 }
 
-// Received is the content of a [Message] or a [Job].
-type Received[T any] struct {
+// A Message is a record that was read.
+type Message[T any] struct {
 	Topic string
 	Position
 	Key       []byte
@@ -64,9 +57,6 @@ func (c Codec[T]) encode(r Record[T]) (*pb.OutgoingRecord, int, error) {
 		}
 		out.Value = append([]byte{}, value...) // never nil, which would be a tombstone
 	}
-	if len(r.Headers) > maxHeaders {
-		return nil, 0, refusal(ErrInvalidRecord, "the record has %d headers; the limit is %d", len(r.Headers), maxHeaders)
-	}
 	for _, h := range r.Headers {
 		if !utf8.ValidString(h.Key) {
 			return nil, 0, refusal(ErrInvalidRecord, "the header key %q is not UTF-8", h.Key)
@@ -74,15 +64,10 @@ func (c Codec[T]) encode(r Record[T]) (*pb.OutgoingRecord, int, error) {
 		out.Headers = append(out.Headers, &pb.Header{Key: h.Key, Value: bytes.Clone(h.Value)})
 	}
 	if !r.Timestamp.IsZero() {
-		if out.TimestampMs = new(r.Timestamp.UnixMilli()); *out.TimestampMs < 0 {
-			return nil, 0, refusal(ErrInvalidRecord, "the timestamp %v is before 1970", r.Timestamp)
-		}
+		out.TimestampMs = new(r.Timestamp.UnixMilli())
 	}
 	if r.Partition != nil {
-		if !fitsInt32(*r.Partition) {
-			return nil, 0, refusal(ErrInvalidRecord, "the partition %d is out of range", *r.Partition)
-		}
-		out.Partition = new(int32(*r.Partition))
+		out.Partition = new(*r.Partition)
 	}
 	if r.Delay > 0 {
 		out.DeliverAtMs = time.Now().Add(r.Delay).UnixMilli()
@@ -95,9 +80,9 @@ func (c Codec[T]) encode(r Record[T]) (*pb.OutgoingRecord, int, error) {
 }
 
 // decode fills in everything but Value even if it fails.
-func (c Codec[T]) decode(topic string, partition int32, r *pb.Record) (Received[T], error) {
-	in := Received[T]{
-		Topic: topic, Position: Position{int(partition), r.Offset},
+func (c Codec[T]) decode(topic string, partition int32, r *pb.Record) (Message[T], error) {
+	in := Message[T]{
+		Topic: topic, Position: Position{partition, r.Offset},
 		Key: r.Key, Raw: r.Value, Tombstone: r.Value == nil, Timestamp: time.UnixMilli(r.GetTimestampMs()),
 	}
 	for _, h := range r.Headers {
@@ -108,13 +93,9 @@ func (c Codec[T]) decode(topic string, partition int32, r *pb.Record) (Received[
 	}
 	value, err := c.Decode(r.Value)
 	if err != nil {
-		e := refusal(ErrUndecodableRecord, "topic %s, partition %d, offset %d: %w", topic, partition, r.Offset, err)
-		e.Facts = map[string]string{"topic": topic, "partition": fmt.Sprint(partition), "offset": fmt.Sprint(r.Offset)}
-		return in, e
+		return in, refusal(ErrUndecodableRecord, "topic %s, partition %d, offset %d: %w",
+			topic, partition, r.Offset, err)
 	}
 	in.Value = value
 	return in, nil
 }
-
-// fitsInt32 reports whether n is valid as a count or an index on the wire.
-func fitsInt32(n int) bool { return 0 <= n && n <= math.MaxInt32 }

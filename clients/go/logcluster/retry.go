@@ -3,148 +3,136 @@ package logcluster
 import (
 	"cmp"
 	"context"
-	"errors"
+	"encoding/base64"
 	"math"
 	"math/rand/v2"
-	"path"
-	"strconv"
+	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/protobuf/proto"
+	"google.golang.org/grpc/status"
+
+	pb "logcluster.example/clients/go/logclusterv1"
 )
 
 const (
-	connectTimeout  = 5 * time.Second
-	courtesyTimeout = time.Second // for requests that only spare other clients a wait
-	forever         = 100 * 365 * 24 * time.Hour
-
-	minPatience = 5 * time.Second
-	maxPatience = 30 * time.Second
-	// An attempt may outlast the timeout by this much, so that the broker's account of it arrives.
-	gracePeriod = time.Second
-
-	minBackoff      = 10 * time.Millisecond
-	failoverBackoff = 200 * time.Millisecond // the limit during the first failoverPeriod
-	failoverPeriod  = 5 * time.Second
-	maxBackoff      = time.Second
-	warningInterval = 10 * time.Second
+	minPatience, maxPatience = 5 * time.Second, 30 * time.Second
+	minBackoff, maxBackoff   = 10 * time.Millisecond, 200 * time.Millisecond
+	warningInterval          = 10 * time.Second
+	forever                  = 100 * 365 * 24 * time.Hour
 )
 
-// A retrier paces the attempts of one operation.
-type retrier struct {
-	client   *Client
-	deadline time.Time
-	patience time.Duration      // how long a broker may stay silent
-	poll     time.Duration      // how long the request asks the broker to wait
-	prepare  func(isRetry bool) // updates the request before each attempt
-	quiet    bool
+// errAgain asks for another attempt without a warning, for example with a renewed token.
+var errAgain = refusal(ErrRequestTimedOut, "the broker made no progress").retriable()
 
-	backoff      time.Duration
-	failingSince time.Time
-	warned       time.Time
-	uncertain    bool // an attempt had an unknown outcome
+// An operation is the state that the attempts of a request or a stream share.
+type operation struct {
+	client    *Client
+	ctx       context.Context
+	conn      *grpc.ClientConn // of the current attempt
+	deadline  time.Time
+	patience  time.Duration // how long a broker may stay silent
+	uncertain bool          // an attempt had an unknown outcome
 }
 
-func (c *Client) retrier(timeout time.Duration) *retrier {
-	return &retrier{client: c, deadline: time.Now().Add(timeout), patience: minPatience, backoff: minBackoff}
-}
-
-// call repeats a unary request until it succeeds, fails permanently or runs out of time.
-func (r *retrier) call(ctx context.Context, method string, request, response proto.Message) error {
-	for isRetry := false; ; isRetry = true {
-		if r.prepare != nil {
-			r.prepare(isRetry)
-		}
-		limit := r.poll + min(r.patience, max(time.Until(r.deadline), 0)+gracePeriod)
-		started := time.Now()
-		limited, cancel := context.WithTimeout(ctx, limit)
-		err := r.client.attempt(limited, func(limited context.Context, conn *grpc.ClientConn) error {
-			var reached peer.Peer
-			err := conn.Invoke(limited, method, request, response, grpc.Peer(&reached))
-			if err == nil {
-				return nil
-			}
-			if errors.Is(ctx.Err(), context.Canceled) {
-				return contextError(ctx) // says nothing about the connection
-			}
-			return fromStatus(err, conn, reached.Addr != nil)
-		})
-		cancel()
+// retry repeats attempt until it succeeds, fails permanently or runs out of time.
+func (c *Client) retry(ctx context.Context, timeout time.Duration, attempt func(*operation) error) error {
+	op := &operation{client: c, ctx: ctx, deadline: time.Now().Add(timeout), patience: minPatience}
+	var warned time.Time
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		err := attempt(op)
 		if err == nil {
 			return nil
 		}
-		r.adapt(time.Since(started) - r.poll)
-		if err := r.pause(ctx, method, err); err != nil {
-			return err
+		e, ok := err.(*Error)
+		if interruption := c.interruption(ctx); interruption != nil || !ok {
+			return cmp.Or(interruption, err)
 		}
+		op.uncertain = op.uncertain || !e.Definite
+		retryAfter, _ := time.ParseDuration(e.Facts["retry_after_ms"] + "ms")
+		pause := max(retryAfter, backoff-rand.N(backoff/2))
+		unknownTopic := e.Name == ErrUnknownTopicOrPartition || e.Name == ErrUnknownTopicID // the broker has waited
+		if !e.Retriable || unknownTopic || pause > time.Until(op.deadline) {
+			return e.withDefinite(!op.uncertain)
+		}
+		if e != errAgain && time.Since(warned) >= warningInterval {
+			warned = time.Now()
+			c.config.Logger.Warn("logcluster: retrying", "error", e)
+		}
+		sleep(ctx, pause)
 	}
 }
 
-// adapt gives the next attempt more time if the failed one may only have been slow.
-func (r *retrier) adapt(waited time.Duration) {
-	if waited > r.patience/2 {
-		r.patience = min(2*r.patience, maxPatience)
+func (c *Client) interruption(ctx context.Context) error {
+	if c.ctx.Err() != nil {
+		return refusal(ErrClosed, "the client is closed").withDefinite(false)
 	}
+	return ctx.Err()
 }
 
-// pause waits until the next attempt is due, or returns the operation's final error.
-func (r *retrier) pause(ctx context.Context, method string, err error) error {
-	e, ok := errors.AsType[*Error](err)
-	if !ok || ctx.Err() != nil {
-		return cmp.Or(contextError(ctx), err)
+// connect sets op.conn, and replaces the context's gRPC metadata, which may hold credentials for
+// another service.
+func (op *operation) connect(ctx context.Context) (_ context.Context, err error) {
+	config, md := &op.client.config, metadata.MD{}
+	if config.Token != nil {
+		token, err := config.Token(ctx)
+		if err != nil { // an outage of the issuer must not end subscriptions
+			return nil, refusal(ErrAuthenticationFailed, "cannot get a token: %w", err).retriable()
+		}
+		md.Set("authorization", "Bearer "+strings.TrimSpace(token))
+	} else if config.User != "" {
+		md.Set("authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(config.User+":"+config.Password)))
 	}
-	r.uncertain = r.uncertain || !e.Definite
-	left := time.Until(r.deadline)
-	// The broker has already waited for an unknown topic.
-	if !e.Retriable || e.Name == ErrUnknownTopicOrPartition || e.Name == ErrUnknownTopicID || left <= 0 {
-		return r.qualify(e)
+	if op.conn, err = op.client.connection(); err != nil {
+		return nil, refusal(ErrInvalidConfig, "%w", err)
 	}
-	if !r.quiet && time.Since(r.warned) >= warningInterval {
-		r.warned = time.Now()
-		r.client.config.Logger.Warn("logcluster: retrying", "request", path.Base(method), "error", e)
-	}
-	ms, _ := strconv.Atoi(e.Facts["retry_after_ms"])
-	retryAfter := time.Duration(ms) * time.Millisecond
-	if retryAfter > left {
-		return r.qualify(e)
-	}
-	return sleep(ctx, max(retryAfter, min(r.nextBackoff(), left)))
+	return metadata.NewOutgoingContext(ctx, md), nil
 }
 
-// repeat is pause for a response that has only renewed a token, which is normal once or twice.
-func (r *retrier) repeat(ctx context.Context) error {
-	if time.Until(r.deadline) <= 0 {
-		e := refusal(ErrRequestTimedOut, "the broker made no progress in %v", r.client.config.Timeout)
-		e.Retriable = true
-		return r.qualify(e)
+// call sends a unary request once.
+func (op *operation) call(method string, request, response any) error {
+	due := time.Now()
+	if method == pb.MessagingService_Receive_FullMethodName {
+		due = due.Add(pollDuration)
 	}
-	return sleep(ctx, r.nextBackoff())
+	// The extra second lets the broker's account of the last attempt arrive.
+	ctx, cancel := context.WithDeadline(op.ctx, due.Add(min(op.patience, time.Until(op.deadline)+time.Second)))
+	defer cancel()
+	ctx, err := op.connect(ctx)
+	if err != nil {
+		return err
+	}
+	var reached peer.Peer
+	if err := op.conn.Invoke(ctx, method, request, response, grpc.Peer(&reached)); err != nil {
+		return op.failure(err, reached.Addr != nil, time.Since(due))
+	}
+	return nil
 }
 
-func (r *retrier) nextBackoff() time.Duration {
-	r.failingSince = cmp.Or(r.failingSince, time.Now())
-	limit := failoverBackoff
-	if time.Since(r.failingSince) > failoverPeriod {
-		limit = maxBackoff
+// failure converts a gRPC error. It gives the next attempt more time if this one may only have been
+// slow, and a new connection if that may help.
+func (op *operation) failure(err error, sent bool, waited time.Duration) *Error {
+	if waited > op.patience/2 {
+		op.patience = min(2*op.patience, maxPatience)
 	}
-	half := r.backoff / 2
-	r.backoff = min(2*r.backoff, limit)
-	return half + rand.N(half)
+	e := fromStatus(status.Convert(err), sent)
+	unusable := slices.Contains([]ErrorName{ErrBrokerNotAvailable, ErrClosed, ErrDisconnected, ErrNotReady}, e.Name)
+	if (unusable || e.unanswered) && op.ctx.Err() != context.Canceled {
+		op.client.discard(op.conn)
+	}
+	return e
 }
 
-// qualify turns the error of the last attempt into that of the whole operation.
-func (r *retrier) qualify(e *Error) *Error { return e.withDefinite(e.Definite && !r.uncertain) }
-
-func sleep(ctx context.Context, d time.Duration) error {
+// sleep reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
-		return nil
 	case <-ctx.Done():
-		return contextError(ctx)
 	}
+	return ctx.Err() == nil
 }
 
-// millis converts a duration for a field in which 0 would select a default.
-func millis(d time.Duration) int32 { return int32(min(max(d.Milliseconds(), 1), math.MaxInt32)) }
+func millis(d time.Duration) int32 { return int32(min(max(d.Milliseconds(), 0), math.MaxInt32)) }

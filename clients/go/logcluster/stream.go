@@ -3,200 +3,99 @@ package logcluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"io"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "logcluster.example/clients/go/logclusterv1"
 )
 
-const (
-	tick              = 100 * time.Millisecond
-	keepaliveInterval = time.Second
-)
+const tick, keepaliveInterval = 100 * time.Millisecond, time.Second
 
-// errRewind ends a stream so that the next one repeats the unacknowledged records.
-var errRewind = errors.New("rewind")
-
-func startSubscriber(ctx context.Context, client *Client, options *pb.SubscribeOptions) (*subscriber, error) {
-	s := &subscriber{
-		client: client, options: options,
-		urgent: make(chan struct{}, 1), partitions: map[topicPartition]*progress{},
-	}
-	running, stop := context.WithCancel(client.ctx)
-	s.close = sync.OnceValue(func() error { return s.leave(stop) })
-	if err := client.register(stageSubscriptions, s, s.close); err != nil {
-		stop()
-		return nil, err
-	}
-	go func() {
-		err := s.run(running)
-		s.mu.update(func() { s.err = err })
-	}()
-	s.mu.Lock()
-	err := s.mu.await(ctx, func() bool { return s.accepted || s.err != nil })
-	if !s.accepted {
-		err = cmp.Or(err, s.err)
-	}
-	s.mu.Unlock()
-	if err != nil {
-		stop()
-		s.close()
-		return nil, err
-	}
-	return s, nil
-}
-
-// leave waits for run to commit the acknowledgements, and calls stop if that takes too long.
-func (s *subscriber) leave(stop context.CancelFunc) error {
-	defer s.client.unregister(stageSubscriptions, s)
-	defer stop()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closing, s.buffer, s.current = true, nil, nil
-	s.sendSoon()
-	s.mu.broadcast()
-	timeout := s.client.config.Timeout
-	if s.options.Group == "" {
-		timeout, s.mustCommit = 0, false
-	} else if !s.mustCommit {
-		timeout = min(timeout, minPatience)
-	}
-	defer time.AfterFunc(timeout, stop).Stop()
-	s.mu.until(func() bool { return s.err != nil })
-	switch {
-	case s.err == errSubscriptionClosed || !s.mustCommit:
-		return nil
-	case s.err == context.Canceled:
-		return outage(ErrRequestTimedOut, "no broker confirmed the last acknowledgements in "+timeout.String())
-	}
-	return s.err
-}
-
-// run opens one stream after another. After a clean close, it returns errSubscriptionClosed.
-func (s *subscriber) run(ctx context.Context) error {
-	r := s.client.retrier(s.client.config.Timeout)
-	for {
-		st := &stream{subscriber: s}
-		opened := time.Now()
-		err := st.serve(ctx, r.patience)
-		s.mu.update(func() { s.buffer, s.recalled = nil, false })
-		if err == nil {
-			return errSubscriptionClosed
-		}
-		r.adapt(st.silence())
-		if st.answered {
-			r.deadline = time.Now().Add(forever)
-			if e, ok := err.(*Error); ok && e.Name == ErrAuthenticationFailed {
-				e.Retriable = true // the token has expired, and the next stream gets a new one
-			}
-			// Streams that fail as soon as they have opened keep backing off.
-			if time.Since(opened)-st.silence() > 2*keepaliveInterval {
-				r = s.client.retrier(forever)
-			}
-		}
-		if err != errRewind {
-			if err := r.pause(ctx, pb.MessagingService_Subscribe_FullMethodName, err); err != nil {
-				return err
-			}
-		}
-		// A stream that opened now would deliver the current records a second time.
-		s.mu.Lock()
-		s.mu.until(func() bool { return len(s.current) == 0 })
-		s.mu.Unlock()
-	}
-}
-
-// A stream is one Subscribe call.
-type stream struct {
-	*subscriber
-	call        pb.MessagingService_SubscribeClient
-	tasks       sync.WaitGroup
-	answered    bool
-	silentTicks atomic.Int64
-	halfClosed  atomic.Bool
-}
-
-// serve returns nil if the broker has confirmed that the subscriber left.
-func (s *stream) serve(ctx context.Context, patience time.Duration) error {
-	ctx, end := context.WithCancelCause(ctx)
-	defer s.tasks.Wait()
+// stream runs one Subscribe call. It returns nil if the broker has confirmed that the subscriber left.
+func (s *Subscription[T]) stream(op *operation) error {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	ctx, end := context.WithCancelCause(op.ctx)
 	defer end(nil)
 	var opening *pb.SubscribeRequest
 	s.mu.update(func() {
-		s.endStream = end
-		for _, p := range s.partitions {
-			s.markUnsent(p)
-		}
+		// A stream that opened earlier would deliver the current records a second time.
+		_ = s.mu.await(ctx, func() bool { return s.current == nil })
+		s.endStream, s.unsent = end, maps.Clone(s.latest)
 		opening = s.nextRequest()
 		opening.Options = s.options
 	})
-	s.tasks.Go(func() {
-		// Counting ticks leaves out the time in which this process was suspended.
-		for sleep(ctx, tick) == nil {
-			if s.silentTicks.Add(1); s.silence() >= patience {
-				end(outage(ErrRequestTimedOut, "the broker was silent for "+patience.String()))
+	var silence atomic.Int64
+	patience := op.patience
+	tasks.Go(func() {
+		// Counting ticks leaves out the time in which this process was suspended, or a codec held the lock.
+		for sleep(ctx, tick) {
+			s.mu.update(func() { silence.Add(int64(tick)) })
+			if silence.Load() >= int64(patience) {
+				end(status.Errorf(codes.DeadlineExceeded, "the broker was silent for %v", patience))
 			}
 		}
 	})
-	return s.client.attempt(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		if s.call, err = pb.NewMessagingServiceClient(conn).Subscribe(ctx); err == nil {
-			// After io.EOF from Send, Recv returns the status.
-			if err = s.call.Send(opening); err == nil || err == io.EOF {
-				err = s.read(ctx)
-			}
+	authorized, err := op.connect(ctx)
+	if err != nil {
+		return err
+	}
+	call, err := pb.NewMessagingServiceClient(op.conn).Subscribe(authorized)
+	if err == nil {
+		err = call.Send(opening)
+	}
+	var left atomic.Bool
+	responses := 0
+	for err == nil || err == io.EOF { // after io.EOF from Send, Recv returns the status
+		var response *pb.SubscribeResponse
+		if response, err = call.Recv(); err != nil {
+			break
 		}
-		if err == io.EOF && s.halfClosed.Load() {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		return fromStatus(err, conn, s.call != nil)
-	})
-}
-
-func (s *stream) silence() time.Duration { return time.Duration(s.silentTicks.Load()) * tick }
-
-// read never waits for the application: the broker's window bounds the buffer.
-func (s *stream) read(ctx context.Context) error {
-	for {
-		response, err := s.call.Recv()
-		if err != nil {
-			return err
-		}
-		s.silentTicks.Store(0)
-		s.mu.update(func() {
-			if ctx.Err() == nil { // after a rewind, these records would overtake the dropped ones
-				s.apply(response)
-			}
-		})
-		if !s.answered {
-			s.answered = true
-			s.tasks.Go(func() { s.write(ctx) })
+		silence.Store(0)
+		s.mu.update(func() { s.apply(ctx, response) })
+		if responses++; responses == 1 {
+			op.deadline = time.Now().Add(forever)
+			tasks.Go(func() { s.write(ctx, call, &left) })
 		}
 	}
+	s.mu.update(func() { s.buffer, s.recalled = nil, false })
+	if err == io.EOF && left.Load() {
+		return nil
+	} else if err = cmp.Or(context.Cause(ctx), err); err == errAgain {
+		return err
+	}
+	e := op.failure(err, call != nil, time.Duration(silence.Load()))
+	if responses > 2 { // the stream has worked, so it was not merely slow
+		op.patience = minPatience
+	}
+	if responses > 0 && e.Name == ErrAuthenticationFailed {
+		return e.retriable() // the token has expired, and the next stream gets a new one
+	}
+	return e
 }
 
-// write leaves errors to read, which gets the stream's status.
-func (s *stream) write(ctx context.Context) {
+// write sends acknowledgements and keepalives, and half-closes the stream to leave.
+func (s *Subscription[T]) write(ctx context.Context, call pb.MessagingService_SubscribeClient, left *atomic.Bool) {
 	for lastSent := time.Now(); ctx.Err() == nil; {
 		s.mu.Lock()
-		request, closing := s.nextRequest(), s.closing
+		request, closing := s.nextRequest(), s.closing && s.current == nil
 		s.mu.Unlock()
 		if len(request.Acknowledgements) > 0 || request.Recalled || time.Since(lastSent) >= keepaliveInterval {
-			if s.call.Send(request) != nil {
+			if call.Send(request) != nil {
 				return
 			}
 			lastSent = time.Now()
 		}
 		if closing {
-			s.halfClosed.Store(true)
-			_ = s.call.CloseSend()
+			left.Store(true)
+			_ = call.CloseSend()
 			return
 		}
 		select {
@@ -205,4 +104,59 @@ func (s *stream) write(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// leave waits for a stream to commit the acknowledgements, and calls stop if that takes too long.
+func (s *Subscription[T]) leave(stop context.CancelFunc) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closing = true
+	s.mu.until(func() bool { return !s.transacting })
+	s.buffer, s.current = nil, nil
+	s.sendSoon()
+	s.mu.broadcast()
+	timeout := s.client.config.Timeout
+	if !s.mustCommit {
+		timeout = min(timeout, minPatience)
+	}
+	defer time.AfterFunc(timeout, stop).Stop()
+	s.mu.until(func() bool { return s.err != nil })
+	if s.err == errSubscriptionClosed || !s.mustCommit {
+		return nil
+	} else if s.err == context.Canceled {
+		return refusal(ErrRequestTimedOut, "no broker confirmed the commit in %v", timeout).withDefinite(false)
+	}
+	return s.err
+}
+
+// The remaining methods require the lock.
+
+// apply never waits for the application: the broker's window bounds the buffer.
+func (s *Subscription[T]) apply(ctx context.Context, response *pb.SubscribeResponse) {
+	// The records of an ended stream would overtake the dropped ones, and at Close, a position must
+	// not replace an acknowledgement that is yet to be committed.
+	if s.accepted = true; ctx.Err() != nil || s.closing {
+		return
+	}
+	for _, position := range response.Positions {
+		s.latest[topicPartition{position.Topic, position.Partition}] = position
+	}
+	for _, from := range response.Partitions {
+		for _, record := range from.Records {
+			s.buffer = append(s.buffer, delivery{from, record})
+		}
+	}
+	if response.Recall {
+		s.buffer, s.recalled = nil, true
+	}
+}
+
+// nextRequest returns what the broker has not been told yet.
+func (s *Subscription[T]) nextRequest() *pb.SubscribeRequest {
+	request := &pb.SubscribeRequest{Acknowledgements: slices.Collect(maps.Values(s.unsent))}
+	clear(s.unsent)
+	if s.unsentRecords = 0; s.recalled && s.current == nil {
+		s.recalled, request.Recalled = false, true
+	}
+	return request
 }

@@ -3,7 +3,7 @@ package logcluster
 import (
 	"cmp"
 	"context"
-	"errors"
+	"crypto/rand"
 	"iter"
 	"slices"
 	"sync/atomic"
@@ -21,131 +21,137 @@ type SubscribeConfig struct {
 	// Start applies to partitions without a committed offset. The default is the first record.
 	Start Start
 	// Partitions restricts a subscription that has one topic and no group.
-	Partitions []int
+	Partitions []int32
 	// MaxUnacknowledged is how many records the broker sends ahead. The default is 2,000.
-	MaxUnacknowledged int
+	MaxUnacknowledged int32
 }
 
-// A Start is where a subscription begins. The zero value is each partition's first record.
-type Start struct{ apply func(*pb.SubscribeOptions) }
+// A Start is where a subscription begins.
+type Start func(*pb.SubscribeOptions)
 
 // FromLatest starts after the last record.
 func FromLatest() Start {
-	return Start{func(o *pb.SubscribeOptions) { o.Start = &pb.SubscribeOptions_Latest{Latest: true} }}
+	return func(o *pb.SubscribeOptions) { o.Start = &pb.SubscribeOptions_Latest{Latest: true} }
 }
 
 // FromTime starts at the first record with a timestamp at or after t.
 func FromTime(t time.Time) Start {
-	return Start{func(o *pb.SubscribeOptions) {
-		o.Start = &pb.SubscribeOptions_TimestampMs{TimestampMs: max(t.UnixMilli(), 0)}
-	}}
+	return func(o *pb.SubscribeOptions) { o.Start = &pb.SubscribeOptions_TimestampMs{TimestampMs: t.UnixMilli()} }
 }
 
 // FromOffset starts at an offset. It is not allowed with a group.
 func FromOffset(offset int64) Start {
-	return Start{func(o *pb.SubscribeOptions) { o.Start = &pb.SubscribeOptions_Offset{Offset: offset} }}
+	return func(o *pb.SubscribeOptions) { o.Start = &pb.SubscribeOptions_Offset{Offset: offset} }
 }
 
 // A Subscription delivers each partition's records in order, at least once.
 //
 // The current message or batch is acknowledged when the application asks for the next one, or by
-// [Message.Ack]. Leaving a loop or closing the subscription does not acknowledge it. Only one
-// goroutine may therefore read at a time; any goroutine may call Ack and Close.
+// Ack or Transact. Leaving a loop or closing the subscription does not acknowledge it. Only one
+// goroutine may therefore read at a time; any goroutine may call Close.
 type Subscription[T any] struct {
-	core    *subscriber
+	client  *Client
 	codec   Codec[T]
+	options *pb.SubscribeOptions
+	close   func() error
 	reading atomic.Bool
+	urgent  chan struct{} // makes the stream send without waiting for its timer
+
+	mu                monitor
+	buffer, current   []delivery // before and after the application has taken them
+	withheld          bool       // the next read repeats the current deliveries instead of acknowledging them
+	transacting       bool
+	latest, unsent    map[topicPartition]*pb.Acknowledgement
+	unsentRecords     int
+	mustCommit        bool // a member of a group has acknowledged something
+	recalled          bool // the broker awaits the answer to a recall
+	accepted, closing bool
+	endStream         context.CancelCauseFunc
+	err               error // why the subscription has ended
 }
 
-// A Message is a record from a [Subscription].
-type Message[T any] struct {
-	Received[T]
-	*delivery
+type topicPartition struct {
+	topic     string
+	partition int32
 }
 
-// Ack acknowledges the message and the earlier ones of its partition. They are committed in the
-// background, and at the latest by [Subscription.Close]. Ack has no effect once the application has
-// asked for the next message or closed the subscription.
-func (m *Message[T]) Ack() { m.owner.mu.update(m.acknowledge) }
+type delivery struct {
+	from   *pb.PartitionRecords
+	record *pb.Record
+}
+
+var errConcurrentRead = refusal(ErrInvalidRequest, "the subscription is already being read")
+var errSubscriptionClosed = refusal(ErrClosed, "the subscription is closed")
 
 // Subscribe returns once a broker has accepted the subscription. The context applies only to this
 // call. From then on, the subscription reconnects for as long as the errors are retriable.
-func Subscribe[T any](ctx context.Context, client *Client, codec Codec[T], config SubscribeConfig) (*Subscription[T], error) {
-	if codec.Decode == nil {
-		return nil, refusal(ErrInvalidConfig, "the codec has no Decode function")
+func Subscribe[T any](ctx context.Context, c *Client, codec Codec[T], cfg SubscribeConfig) (*Subscription[T], error) {
+	s := &Subscription[T]{client: c, codec: codec, urgent: make(chan struct{}, 1)}
+	s.latest = map[topicPartition]*pb.Acknowledgement{}
+	s.options = &pb.SubscribeOptions{
+		Topics: slices.Clone(cfg.Topics), Group: cfg.Group, SubscriberId: rand.Text(),
+		Partitions: slices.Clone(cfg.Partitions), MaxUnacknowledged: cfg.MaxUnacknowledged,
 	}
-	if !fitsInt32(config.MaxUnacknowledged) {
-		return nil, refusal(ErrInvalidConfig, "MaxUnacknowledged is out of range")
+	if cfg.Start != nil {
+		cfg.Start(s.options)
 	}
-	options := &pb.SubscribeOptions{
-		Topics: slices.Clone(config.Topics), Group: config.Group, SubscriberId: newUUID(),
-		MaxUnacknowledged: int32(cmp.Or(config.MaxUnacknowledged, 2_000)),
+	running, stop := context.WithCancel(c.ctx)
+	go func() {
+		defer stop()
+		err := c.retry(running, c.config.Timeout, s.stream)
+		s.mu.update(func() { s.err = cmp.Or[error](err, errSubscriptionClosed) })
+	}()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.mu.await(ctx, func() bool { return s.accepted || s.err != nil }); !s.accepted {
+		stop()
+		return nil, cmp.Or(err, s.err)
 	}
-	for _, partition := range config.Partitions {
-		if !fitsInt32(partition) {
-			return nil, refusal(ErrInvalidConfig, "the partition %d is out of range", partition)
-		}
-		options.Partitions = append(options.Partitions, int32(partition))
-	}
-	if config.Start.apply != nil {
-		config.Start.apply(options)
-	}
-	core, err := startSubscriber(ctx, client, options)
-	if err != nil {
-		return nil, err
-	}
-	return &Subscription[T]{core: core, codec: codec}, nil
+	s.close = c.track(c.closers.PushBack, func() error { return s.leave(stop) })
+	return s, nil
 }
 
 // Messages iterates until ctx ends or the subscription is closed, neither of which yields an error.
 // A message that an earlier loop has left unacknowledged is delivered again.
 //
 // An error ends the iteration, with one exception: [ErrUndecodableRecord] comes with its message,
-// and the iteration continues if the loop's body skips that message with [Message.Ack].
-func (s *Subscription[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
-	return func(yield func(*Message[T], error) bool) {
-		for batch, err := range s.Batches(ctx, 1) {
-			if !yield(first(batch), err) {
-				return
+// and the iteration continues if the loop's body skips that message with [Subscription.Ack].
+func (s *Subscription[T]) Messages(ctx context.Context) iter.Seq2[Message[T], error] {
+	return func(yield func(Message[T], error) bool) {
+		s.Batches(ctx, 1)(func(batch []Message[T], err error) bool {
+			if batch == nil {
+				return yield(Message[T]{}, err)
 			}
-		}
+			return yield(batch[0], err)
+		})
 	}
 }
 
 // Batches is like [Subscription.Messages], but yields up to limit messages at a time. It does not
 // wait for a batch to fill. An undecodable message is a batch of its own.
-func (s *Subscription[T]) Batches(ctx context.Context, limit int) iter.Seq2[[]*Message[T], error] {
-	return func(yield func([]*Message[T], error) bool) {
+func (s *Subscription[T]) Batches(ctx context.Context, limit int) iter.Seq2[[]Message[T], error] {
+	return func(yield func([]Message[T], error) bool) {
 		if s.reading.Swap(true) {
 			yield(nil, errConcurrentRead)
 			return
 		}
 		defer s.reading.Store(false)
-		defer s.core.withholdCurrent() // after a break or a panic
-		for {
+		defer s.mu.update(func() { s.withheld = true }) // after a break or a panic
+		for more := true; more; {
 			batch, err := s.next(ctx, limit)
-			if err != nil && batch == nil {
-				if err != errSubscriptionClosed && !errors.Is(err, ctx.Err()) {
-					yield(nil, err)
-				}
+			if err != nil && (err == errSubscriptionClosed || err == ctx.Err()) || !yield(batch, err) {
 				return
 			}
-			if !yield(batch, err) || err != nil && s.core.hasCurrent() {
-				return
+			if err != nil {
+				s.mu.update(func() { more = batch != nil && s.current == nil })
 			}
 		}
 	}
 }
 
-// Next acknowledges the current message, even if ctx has ended, and waits for the next one. An
-// undecodable message is returned together with [ErrUndecodableRecord] until it is acknowledged.
-func (s *Subscription[T]) Next(ctx context.Context) (*Message[T], error) {
-	batch, err := s.NextBatch(ctx, 1)
-	return first(batch), err
-}
-
-// NextBatch is like [Subscription.Next], but returns up to limit messages.
-func (s *Subscription[T]) NextBatch(ctx context.Context, limit int) ([]*Message[T], error) {
+// Next acknowledges the current batch, even if ctx has ended, and waits for up to limit messages. An
+// undecodable message is returned alone with [ErrUndecodableRecord] until Ack skips it.
+func (s *Subscription[T]) Next(ctx context.Context, limit int) ([]Message[T], error) {
 	if s.reading.Swap(true) {
 		return nil, errConcurrentRead
 	}
@@ -153,50 +159,99 @@ func (s *Subscription[T]) NextBatch(ctx context.Context, limit int) ([]*Message[
 	return s.next(ctx, limit)
 }
 
+// Ack acknowledges the current message or batch. It is committed in the background, and at the
+// latest by Close.
+func (s *Subscription[T]) Ack() { s.mu.update(s.acknowledge) }
+
+// Transact writes the outputs and acknowledges the current message or batch atomically. It requires
+// a group. It returns false without an error if the subscription no longer holds that input, for
+// example after a rebalance. An uncommitted input is delivered again unless Ack skips it.
+func (s *Subscription[T]) Transact(ctx context.Context, outputs ...Output) (committed bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closing {
+		return false, nil // Close has given up the input
+	} else if s.current == nil || s.transacting {
+		return false, errSettled
+	}
+	request := &pb.TransactRequest{Acknowledgements: s.bounds()}
+	s.withheld, s.transacting = true, true
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		if s.transacting = false; committed {
+			s.acknowledge()
+		}
+		s.mu.broadcast()
+	}()
+	return s.client.transact(ctx, request, outputs)
+}
+
 // Close commits the acknowledged messages and leaves the group. If it fails, some of them may be
 // delivered again. To limit the wait, use [Client.Shutdown].
-func (s *Subscription[T]) Close() error { return s.core.close() }
+func (s *Subscription[T]) Close() error { return s.close() }
 
-var (
-	errConcurrentRead     = refusal(ErrInvalidRequest, "the subscription is already being read")
-	errSubscriptionClosed = refusal(ErrClosed, "the subscription is closed")
-)
-
-func (s *Subscription[T]) next(ctx context.Context, limit int) ([]*Message[T], error) {
-	if limit < 1 {
-		return nil, refusal(ErrInvalidRequest, "the limit of a batch must be positive")
+func (s *Subscription[T]) next(ctx context.Context, limit int) (batch []Message[T], err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.mu.await(ctx, func() bool { return !s.transacting }); err != nil {
+		return nil, err
 	}
-	for {
-		available, err := s.core.advance(ctx)
-		if err != nil {
-			return nil, err
-		}
-		// The codec runs without the lock, so a recall or a disconnection may intervene.
-		batch, err := s.decode(available[:min(limit, len(available))])
-		if s.core.take(available[:len(batch)], err != nil) {
-			return batch, err
-		}
+	if s.withheld && s.current != nil {
+		s.buffer, s.current = nil, nil
+		s.endStream(errAgain)
 	}
-}
-
-// decode returns the messages before the first undecodable one, or only that one and its error.
-func (s *Subscription[T]) decode(deliveries []*delivery) ([]*Message[T], error) {
-	batch := make([]*Message[T], 0, len(deliveries))
-	for _, d := range deliveries {
-		received, err := s.codec.decode(d.progress.topic, d.progress.partition, d.record)
-		if err != nil && len(batch) > 0 {
+	s.acknowledge()
+	s.mu.broadcast()
+	_ = s.mu.await(ctx, func() bool { return len(s.buffer) > 0 || s.closing || s.err != nil })
+	if s.closing {
+		return nil, errSubscriptionClosed
+	} else if err := cmp.Or(s.err, ctx.Err()); err != nil {
+		return nil, err
+	}
+	for i, d := range s.buffer[:min(max(limit, 1), len(s.buffer))] {
+		message, undecodable := s.codec.decode(d.from.Topic, d.from.Partition, d.record)
+		if undecodable == nil || i == 0 {
+			batch, err = append(batch, message), undecodable
+		}
+		if undecodable != nil {
 			break
 		}
-		if batch = append(batch, &Message[T]{received, d}); err != nil {
-			return batch, err
-		}
 	}
-	return batch, nil
+	s.current, s.buffer, s.withheld = s.buffer[:len(batch)], s.buffer[len(batch):], err != nil
+	return batch, err
 }
 
-func first[T any](batch []*T) *T {
-	if len(batch) == 0 {
-		return nil
+// The remaining methods require the lock.
+
+// bounds describes the current deliveries by the first and the last one of each partition's run.
+func (s *Subscription[T]) bounds() (acks []*pb.Acknowledgement) {
+	for i, d := range s.current {
+		if i == 0 || i == len(s.current)-1 || s.current[i-1].from != s.current[i+1].from {
+			acks = append(acks, &pb.Acknowledgement{
+				Topic: d.from.Topic, Partition: d.from.Partition, Cursor: d.from.Cursor, Offset: d.record.Offset,
+			})
+		}
 	}
-	return batch[0]
+	return acks
+}
+
+func (s *Subscription[T]) acknowledge() {
+	for _, ack := range s.bounds() {
+		key := topicPartition{ack.Topic, ack.Partition}
+		s.latest[key], s.unsent[key], s.mustCommit = ack, ack, s.options.Group != ""
+	}
+	// With half of the delivered records done, the broker can refill its window in time.
+	if s.unsentRecords += len(s.current); s.unsentRecords >= len(s.buffer) {
+		s.sendSoon()
+	}
+	clear(s.current) // frees the records
+	s.current = nil
+}
+
+func (s *Subscription[T]) sendSoon() {
+	select {
+	case s.urgent <- struct{}{}:
+	default:
+	}
 }

@@ -67,7 +67,7 @@ func (b *broker) subscribe(values ...string) (*logcluster.Subscription[int], *fe
 // askNext finishes the current message without waiting for another.
 func (b *broker) askNext(s *logcluster.Subscription[int]) {
 	b.Helper()
-	b.is(errorOf(s.Next(cancelled())), context.Canceled)
+	b.is(errorOf(s.Next(cancelled(), 1)), context.Canceled)
 	synctest.Wait()
 }
 
@@ -75,7 +75,7 @@ func TestSubscription(t *testing.T) {
 	scenario(t, "repeats the message at which a loop was left", func(b *broker) {
 		s, _ := b.subscribe("0", "1", "2")
 		for message := range s.Messages(ctx) {
-			b.is(errorOf(s.Next(ctx)), logcluster.ErrInvalidRequest)
+			b.is(errorOf(s.Next(ctx, 1)), logcluster.ErrInvalidRequest)
 			if message.Value == 1 {
 				break
 			}
@@ -84,10 +84,10 @@ func TestSubscription(t *testing.T) {
 		b.accept(0, "1", "2")
 		for message := range s.Messages(ctx) {
 			b.equal(message.Value, 1)
-			message.Ack()
+			s.Ack()
 			break
 		}
-		b.equal(must(s.Next(ctx)).Value, 2)
+		b.equal(must(s.Next(ctx, 1))[0].Value, 2)
 		for range s.Messages(cancelled()) {
 			b.Fatal("the loop ran after its context had ended")
 		}
@@ -103,44 +103,51 @@ func TestSubscription(t *testing.T) {
 		b.equal(failed, []bool{false, true})
 		b.askNext(s)
 		b.accept(0, "?", "2")
-		message, err := s.Next(ctx)
-		b.equal(b.is(err, logcluster.ErrUndecodableRecord).Facts["offset"], "1")
-		message.Ack()
-		b.equal(must(s.Next(ctx)).Value, 2)
+		for message, err := range s.Messages(ctx) {
+			if message.Offset == 2 {
+				return
+			}
+			b.is(err, logcluster.ErrUndecodableRecord)
+			s.Ack()
+		}
+		b.Fatal("the loop ended at a skipped message")
 	})
 
 	scenario(t, "coalesces acknowledgements, and sends keepalives", func(b *broker) {
-		s, f := b.subscribe("0", "1", "2", "3")
+		s, f := b.subscribe("0", "1", "2", "3", "4", "5", "6", "7")
 		for range 4 {
-			must(s.Next(ctx))
+			must(s.Next(ctx, 1))
 			synctest.Wait()
 		}
 		time.Sleep(150 * time.Millisecond)
 		b.equal([]int64{f.requests.Load(), f.acknowledged.Load()}, []int64{2, 2})
 		time.Sleep(time.Second)
 		b.equal(f.requests.Load(), int64(3))
+		must(s.Next(ctx, 2))
+		b.askNext(s) // more than half are done
+		b.equal(f.acknowledged.Load(), int64(5))
 	})
 
 	scenario(t, "answers a recall when nothing is current", func(b *broker) {
 		s, f := b.subscribe("0", "1")
-		must(s.Next(ctx))
+		must(s.Next(ctx, 1))
 		f.push(&pb.SubscribeResponse{Recall: true})
 		b.equal(f.recalled.Load(), false)
-		next := start(func() error { return errorOf(s.Next(ctx)) })
+		next := start(func() error { return errorOf(s.Next(ctx, 1)) })
 		b.equal([]any{f.recalled.Load(), f.acknowledged.Load(), len(next)}, []any{true, int64(0), 0})
 	})
 
 	scenario(t, "replaces a silent stream after the current message, however long it takes", func(b *broker) {
 		s, _ := b.subscribe("0", "1")
-		must(s.Next(ctx))
+		must(s.Next(ctx, 1))
 		b.expectNone("Subscribe", time.Minute)
 		b.down.Store(true)
 		b.askNext(s)
-		b.expectNone("Subscribe", 3*time.Minute)
+		b.expectNone("Subscribe", 20*time.Second)
 		b.down.Store(false)
 		b.accept(0, "10")
-		b.equal(must(s.Next(ctx)).Value, 10)
-	})
+		b.equal(must(s.Next(ctx, 1))[0].Value, 10)
+	}, func(c *logcluster.Config) { c.Timeout = 10 * time.Second })
 
 	var tokens atomic.Int32
 	scenario(t, "renews an expired token once", func(b *broker) {
@@ -149,15 +156,15 @@ func TestSubscription(t *testing.T) {
 		c := b.expect("Subscribe", &pb.SubscribeRequest{})
 		b.equal(metadata.ValueFromIncomingContext(c.Context(), "authorization"), []string{"Bearer 3"})
 		c.end(refuse(logcluster.ErrAuthenticationFailed, 0))
-		b.is(errorOf(s.Next(ctx)), logcluster.ErrAuthenticationFailed)
+		b.is(errorOf(s.Next(ctx, 1)), logcluster.ErrAuthenticationFailed)
 	}, func(c *logcluster.Config) {
 		c.Token = func(context.Context) (string, error) { return fmt.Sprint(tokens.Add(1)), nil }
 	})
 
 	scenario(t, "reconnects to commit at Close", func(b *broker) {
 		s, f := b.subscribe("0", "1")
-		must(s.Next(ctx))
-		must(s.Next(ctx))
+		must(s.Next(ctx, 1))
+		must(s.Next(ctx, 1))
 		f.end(nil) // not a confirmation, because the client has not left
 		closed := start(s.Close)
 		f = b.accept(0, "1")
@@ -168,7 +175,8 @@ func TestSubscription(t *testing.T) {
 
 	scenario(t, "reports an unconfirmed commit", func(b *broker) {
 		s, _ := b.subscribe("0")
-		must(s.Next(ctx)).Ack()
+		must(s.Next(ctx, 1))
+		s.Ack()
 		b.is(s.Close(), logcluster.ErrRequestTimedOut)
 	})
 }

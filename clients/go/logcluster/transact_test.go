@@ -1,6 +1,7 @@
 package logcluster_test
 
 import (
+	"context"
 	"math"
 	"testing"
 	"time"
@@ -15,8 +16,8 @@ const (
 	inputLost = pb.TransactOutcome_TRANSACT_OUTCOME_INPUT_LOST
 )
 
-func (b *broker) transact(inputs ...logcluster.Input) <-chan bool {
-	return start(func() bool { return must(b.client.Transact(ctx, inputs)) })
+func transact(method func(context.Context, ...logcluster.Output) (bool, error)) <-chan bool {
+	return start(func() bool { return must(method(ctx)) })
 }
 
 func (b *broker) expectTransact(token string, isRetry bool) *call {
@@ -33,48 +34,59 @@ func (c *call) decide(outcome pb.TransactOutcome, token string) {
 
 func TestTransact(t *testing.T) {
 	scenario(t, "follows tokens, and drops an abandoned one", func(b *broker) {
-		done := b.transact()
+		write := func() error { return b.client.Transact(ctx) }
+		done := start(write)
 		b.expectTransact("", false).decide(repeat, "a")
 		b.expectTransact("a", false).end(errBroken)
 		b.expectTransact("a", true).decide(repeat, "b")
 		b.expectTransact("b", false).decide(committed, "c")
-		b.equal(<-done, true)
-		failed := start(func() error { return errorOf(b.client.Transact(ctx, nil)) })
+		b.is(<-done, nil)
+		failed := start(write)
 		b.expectTransact("c", false)
 		b.equal(b.is(<-failed, logcluster.ErrRequestTimedOut).Definite, false)
-		b.transact()
+		start(write)
 		b.expectTransact("", false).decide(committed, "d")
 	})
 
 	scenario(t, "never commits past a failed input", func(b *broker) {
 		s, _ := b.subscribe("0", "1", "2")
-		batch := must(s.NextBatch(ctx, 3))
-		b.transact(batch[0])
+		must(s.Next(ctx, 1))
+		transact(s.Transact)
+		b.is(errorOf(s.Transact(ctx)), logcluster.ErrInvalidRequest)
 		b.expectTransact("", false).decide(committed, "")
-		b.is(errorOf(b.client.Transact(ctx, logcluster.Inputs(batch[0]))), logcluster.ErrInvalidRequest)
+		b.is(errorOf(s.Transact(ctx)), logcluster.ErrInvalidRequest)
+		must(s.Next(ctx, 1))
 		invalid := logcluster.To("t", logcluster.JSON[float64](), logcluster.Record[float64]{Value: math.NaN()})
-		b.is(errorOf(b.client.Transact(ctx, logcluster.Inputs(batch[1]), invalid)), logcluster.ErrInvalidRecord)
-		b.equal(<-b.transact(batch[2]), false)
+		b.is(errorOf(s.Transact(ctx, invalid)), logcluster.ErrInvalidRecord)
 		b.askNext(s)
-		batch[2].Ack() // too late
+		s.Ack() // too late
 		b.accept(0, "1", "2").end(errBroken)
 		b.accept(0)
 	})
 
-	scenario(t, "does not overtake another one on its partition", func(b *broker) {
-		s, _ := b.subscribe("0", "1")
-		batch := must(s.NextBatch(ctx, 2))
-		b.transact(batch[0])
-		b.is(errorOf(b.client.Transact(ctx, logcluster.Inputs(batch[1]))), logcluster.ErrInvalidRequest)
-		b.expectTransact("", false).decide(committed, "")
-		b.transact(batch[1])
-		b.expectTransact("", false).decide(committed, "")
+	scenario(t, "names the ends of each partition's input, and holds back Close", func(b *broker) {
+		s, f := b.subscribe("0", "1", "2")
+		other := &pb.PartitionRecords{Partition: 1, Records: []*pb.Record{{Offset: 7}, {Offset: 8}, {Offset: 9}}}
+		f.push(&pb.SubscribeResponse{Partitions: []*pb.PartitionRecords{other}})
+		must(s.Next(ctx, 10))
+		transact(s.Transact)
+		start(s.Close)
+		time.Sleep(time.Second)
+		b.equal(f.left.Load(), false)
+		var request pb.TransactRequest
+		b.expect("Transact", &request).decide(committed, "")
+		var offsets []int64
+		for _, ack := range request.Acknowledgements {
+			offsets = append(offsets, ack.Offset)
+		}
+		b.equal([]any{offsets, f.left.Load()}, []any{[]int64{0, 2, 7, 9}, true})
 	})
 
 	scenario(t, "holds back Next while it runs", func(b *broker) {
 		s, _ := b.subscribe("0", "1")
-		b.transact(must(s.Next(ctx)))
-		next := start(func() int { return must(s.Next(ctx)).Value })
+		must(s.Next(ctx, 1))
+		transact(s.Transact)
+		next := start(func() int { return must(s.Next(ctx, 1))[0].Value })
 		b.expectTransact("", false).decide(inputLost, "")
 		b.accept(-1, "0", "1")
 		b.equal(<-next, 0)
@@ -82,7 +94,7 @@ func TestTransact(t *testing.T) {
 
 	scenario(t, "has a job retried if it fails", func(b *broker) {
 		j := b.work(1).jobs[0]
-		b.transact(j.Job)
+		transact(j.Transact)
 		b.expectTransact("", false).decide(inputLost, "")
 		j.finish(nil)
 		b.settle("0 RETRY 0", done)
@@ -90,7 +102,7 @@ func TestTransact(t *testing.T) {
 
 	scenario(t, "does not mistake its commit for a lost lease", func(b *broker) {
 		j := b.work(1).jobs[0]
-		b.transact(j.Job)
+		transact(j.Transact)
 		b.settle("0 EXTEND 3000", pb.ReceiptOutcome_RECEIPT_OUTCOME_FINISHED)
 		b.expectTransact("", false).decide(committed, "")
 		b.is(j.ctx.Err(), nil)

@@ -96,18 +96,26 @@ func TestWork(t *testing.T) {
 		})
 	}
 
-	scenario(t, "shares calls, but not one job's invalid request", func(b *broker) {
-		jobs := b.work(3).jobs
+	scenario(t, "keeps the first stored outcome, and does not acknowledge after a refused one", func(b *broker) {
+		jobs := b.work(2).jobs
+		go jobs[0].Reject(ctx, "bad")
+		b.settle("0 REJECT 0", done)
+		b.is(jobs[0].Ack(ctx), logcluster.ErrInvalidRequest)
 		jobs[0].finish(nil)
 		retried := start(func() error { return jobs[1].Retry(ctx, time.Second) })
-		jobs[2].finish(nil)
-		b.settle("0 ACKNOWLEDGE 0", done)
-		b.expectSettle("1 RETRY 1000", "2 ACKNOWLEDGE 0").end(refuse(logcluster.ErrInvalidRequest, 0))
 		b.expectSettle("1 RETRY 1000").end(refuse(logcluster.ErrInvalidRequest, 0))
-		b.settle("2 ACKNOWLEDGE 0", done)
 		b.is(<-retried, logcluster.ErrInvalidRequest)
 		jobs[1].finish(nil)
+		b.settle("1 RETRY 0", done)
 		b.expectNone("Settle", time.Minute)
+	})
+
+	scenario(t, "stops extending a settled job whose handler still runs", func(b *broker) {
+		j := b.work(1).jobs[0]
+		go j.Retry(ctx, time.Minute)
+		b.settle("0 RETRY 60000", done)
+		b.expectNone("Settle", time.Minute)
+		b.is(j.ctx.Err(), nil)
 	})
 
 	scenario(t, "does not shorten an explicit extension", func(b *broker) {
@@ -127,16 +135,14 @@ func TestWork(t *testing.T) {
 		b.equal(time.Since(began), 3*time.Second)
 	})
 
-	scenario(t, "finishes running jobs at a stop, and releases those in transit", func(b *broker) {
+	scenario(t, "finishes running jobs at a stop, and reports an unsettled one", func(b *broker) {
 		w := b.work(2)
 		w.jobs[0].finish(nil)
 		b.settle("0 ACKNOWLEDGE 0", done)
-		var interrupted, repeated pb.ReceiveRequest
-		b.expect("Receive", &interrupted)
+		receive := b.expect("Receive", &pb.ReceiveRequest{})
 		w.stop()
-		b.expect("Receive", &repeated).reply(leases(1))
-		b.equal([]any{repeated.AttemptId, repeated.IsRetry}, []any{interrupted.AttemptId, true})
-		b.settle("0 RELEASE 0", done)
+		synctest.Wait()
+		b.is(receive.Context().Err(), context.Canceled)
 		b.settle("1 EXTEND 3000", done)
 		w.jobs[1].finish(nil)
 		b.expectSettle("1 ACKNOWLEDGE 0")

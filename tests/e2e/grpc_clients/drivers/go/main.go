@@ -29,7 +29,8 @@ type request struct {
 	Latest, Batch               bool
 	Wait                        *bool
 	Offset                      *int64
-	Partitions, Inputs          []int
+	Partitions                  []int32
+	Inputs                      []int
 	Records, Outputs            []outgoing
 
 	CAFile            string `json:"ca_file"`
@@ -37,7 +38,7 @@ type request struct {
 	Lease             millis `json:"lease_ms"`
 	Delay             millis `json:"delay_ms"`
 	Timestamp         *int64 `json:"timestamp_ms"`
-	MaxUnacknowledged int    `json:"max_unacknowledged"`
+	MaxUnacknowledged int32  `json:"max_unacknowledged"`
 }
 
 type header struct {
@@ -50,7 +51,7 @@ type outgoing struct {
 	Key       []byte
 	Value     *json.RawMessage
 	Headers   []header
-	Partition *int
+	Partition *int32
 	Timestamp *int64 `json:"timestamp_ms"`
 	Delay     millis `json:"delay_ms"`
 }
@@ -69,7 +70,7 @@ func toRecord[T any](o outgoing) logcluster.Record[T] {
 	return record
 }
 
-func fromRecord[T any](r logcluster.Received[T]) object {
+func fromRecord[T any](r logcluster.Message[T]) object {
 	headers := []header{}
 	for _, h := range r.Headers {
 		headers = append(headers, header(h))
@@ -84,6 +85,13 @@ func fromRecord[T any](r logcluster.Received[T]) object {
 	return in
 }
 
+type undecodable struct {
+	error
+	logcluster.Position
+}
+
+func (u undecodable) Unwrap() error { return u.error }
+
 func fromError(err error) object {
 	e, ok := errors.AsType[*logcluster.Error](err)
 	if !ok {
@@ -92,8 +100,8 @@ func fromError(err error) object {
 	described := object{
 		"message": e.Message, "name": e.Name, "code": e.Code, "hint": e.Hint, "retriable": e.Retriable, "definite": e.Definite,
 	}
-	if e.Name == logcluster.ErrUndecodableRecord {
-		described["partition"], described["offset"] = json.Number(e.Facts["partition"]), json.Number(e.Facts["offset"])
+	if u, ok := err.(undecodable); ok {
+		described["partition"], described["offset"] = u.Partition, u.Offset
 	}
 	return described
 }

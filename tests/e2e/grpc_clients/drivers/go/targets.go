@@ -14,6 +14,10 @@ import (
 
 type client struct{ *logcluster.Client }
 
+type input interface {
+	Transact(context.Context, ...logcluster.Output) (bool, error)
+}
+
 func connect(ctx context.Context, r request) error {
 	config := logcluster.Config{Address: r.Address, User: r.User, Password: r.Password, Timeout: r.Timeout.duration()}
 	if r.CAFile != "" {
@@ -32,16 +36,15 @@ func (c client) perform(ctx context.Context, r request) (any, error) {
 	case r.Do == "close":
 		return nil, c.Close()
 	case r.Do == "transact":
-		var inputs []logcluster.Input
-		for _, id := range r.Inputs {
-			t, _ := targets.Load(id)
-			inputs = append(inputs, t.(interface{ inputs() []logcluster.Input }).inputs()...)
-		}
 		var outputs []logcluster.Output
 		for _, o := range r.Outputs {
 			outputs = append(outputs, logcluster.To(o.Topic, logcluster.Bytes(), toRecord[[]byte](o)))
 		}
-		return c.Transact(ctx, inputs, outputs...)
+		if len(r.Inputs) == 0 {
+			return true, c.Transact(ctx, outputs...)
+		}
+		t, _ := targets.Load(r.Inputs[0])
+		return t.(input).Transact(ctx, outputs...)
 	case r.Codec == "string":
 		return nil, open(ctx, c.Client, logcluster.String(), r)
 	case r.Codec == "json":
@@ -103,33 +106,29 @@ func (p producer[T]) perform(ctx context.Context, r request) (any, error) {
 	return outcomes, nil
 }
 
-type subscription[T any] struct {
-	*logcluster.Subscription[T]
-	current []*logcluster.Message[T]
-}
+type subscription[T any] struct{ *logcluster.Subscription[T] }
 
-func (s *subscription[T]) inputs() []logcluster.Input { return logcluster.Inputs(s.current...) }
-
-func (s *subscription[T]) perform(ctx context.Context, r request) (_ any, err error) {
+func (s *subscription[T]) perform(ctx context.Context, r request) (any, error) {
 	switch r.Do {
 	case "close":
 		return nil, s.Close()
 	case "ack":
-		for _, message := range s.current {
-			message.Ack()
-		}
+		s.Ack()
 		return nil, nil
 	}
 	limit := 1
 	if r.Batch {
 		limit = 500
 	}
-	if s.current, err = s.NextBatch(ctx, limit); errors.Is(err, logcluster.ErrClosed) {
+	batch, err := s.Next(ctx, limit)
+	if errors.Is(err, logcluster.ErrClosed) {
 		return nil, nil
+	} else if errors.Is(err, logcluster.ErrUndecodableRecord) {
+		return nil, undecodable{err, batch[0].Position}
 	}
 	var records []object
-	for _, message := range s.current {
-		records = append(records, fromRecord(message.Received))
+	for _, message := range batch {
+		records = append(records, fromRecord(message))
 	}
 	return records, err
 }
@@ -168,7 +167,7 @@ func (w *worker[T]) perform(_ context.Context, r request) (any, error) {
 		return nil, w.err
 	}
 	targets.Store(r.ID, j)
-	in := fromRecord(j.Received)
+	in := fromRecord(j.Message)
 	in["delivery_count"] = j.DeliveryCount
 	return in, nil
 }
@@ -178,8 +177,6 @@ type job[T any] struct {
 	ctx    context.Context
 	result chan error
 }
-
-func (j job[T]) inputs() []logcluster.Input { return logcluster.Inputs(j.Job) }
 
 func (j job[T]) perform(ctx context.Context, r request) (any, error) {
 	switch {
