@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from chaos.foreign.clients import BuildFailed, ForeignKind, Unavailable
-from chaos.foreign.libraries import PACKAGES, QUICK_JVM
+from chaos.foreign.libraries import LIBRARIES, PACKAGES, QUICK_JVM
 
 OFFLINE = re.compile(r"dial tcp|toolchain not available|Could not transfer artifact|ENOTFOUND|EAI_AGAIN")
 GO_FLAGS = ("-buildvcs=false", "-trimpath", "-gcflags=all=-N -l -dwarf=false")
 NPM_STEPS = (("ci", "--no-audit", "--no-fund", "--prefer-offline"), ("run", "build"))
-EXAMPLES = {
+FROM_SOURCE = {
     "go": ForeignKind(
         "grpc-go",
         lambda built: (f"{built}/examples/go/program",),
@@ -51,6 +52,25 @@ EXAMPLES = {
         folders=("proto", "clients/typescript", "examples/typescript"),
     ),
 }
+"""The builds that examples/README.md describes."""
+REUSE_JARS = """
+cp -R required/examples/orders/java/target/dependency examples/java/target && cd examples/java
+javac -J-XX:TieredStopAtLevel=1 -cp 'target/*' -d classes src/main/java/example/*.java
+jar -c -f target/example.jar -C classes .
+"""
+REUSE_TARBALL = "mkdir -p clients && tar -xzf required/package/*.tgz && mv package clients/typescript"
+EXAMPLES = FROM_SOURCE | {
+    "java": replace(
+        FROM_SOURCE["java"], steps=(("sh", "-ec", REUSE_JARS),), folders=("examples/java",), requires=LIBRARIES["java"]
+    ),
+    "typescript": replace(
+        FROM_SOURCE["typescript"],
+        steps=(("sh", "-ec", REUSE_TARBALL), *(("npm", *step, "--prefix=examples/typescript") for step in NPM_STEPS)),
+        folders=("examples/typescript",),
+        requires=PACKAGES["typescript"],
+    ),
+}
+"""The same programs, without compiling the stubs a second time."""
 
 
 def built(kind: ForeignKind) -> Path:

@@ -1,7 +1,4 @@
-"""The stubs for Go, Java and TypeScript are complete and current, and their examples survive a failover.
-
-The tests share a file so that only one pytest worker builds each language.
-"""
+"""The stubs for Go, Java and TypeScript are complete and current, and their examples survive a failover."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ from select import select
 
 import pytest
 from e2e_support import ROOT
-from grpc_programs import EXAMPLES, example
+from grpc_programs import EXAMPLES, FROM_SOURCE, built, example
 
 from logcluster.sync import connect
 from logcluster.testing import Cluster, SyncCluster
@@ -88,6 +85,12 @@ def test_the_script_reproduces_the_go_stubs(tmp_path: Path) -> None:
     (tmp_path / ".venv").symlink_to(sys.prefix)
     output_of(tmp_path / "scripts/generate-clients")
     assert (tmp_path / "clients/go/generated.sha256").read_text() == (GO / "generated.sha256").read_text()
+
+
+@pytest.mark.long
+@each_language
+def test_example_builds_from_the_checkout(language: str) -> None:
+    built(FROM_SOURCE[language])
 
 
 def record_lines(language: str, count: int, start: int = 0) -> list[str]:
