@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from chaos.identity import NOBODY, Identity
 from chaos.interfaces import FaultFailed, Target
+from chaos.workloads import WORKLOADS
 
 ROOT: Final = Path(__file__).parent.parent
 STOP_TIMEOUT_S: Final = 25.0
@@ -188,11 +189,12 @@ class ClientProcesses:
         return rng.sample(running, min(count, len(running)))
 
     def not_started(self) -> list[str]:
-        """Clients that have written nothing yet."""
+        """Clients that have not written their `start_event` yet."""
         return [
             name
             for name, client in sorted(self.clients.items())
-            if not client.histories[-1].exists() or client.histories[-1].stat().st_size == 0
+            if not client.histories[-1].exists()
+            or WORKLOADS[client.workload].start_event.encode() not in client.histories[-1].read_bytes()
         ]
 
     def note_crashes(self) -> None:

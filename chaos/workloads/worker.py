@@ -80,6 +80,8 @@ class Worker:
     options_type: ClassVar[type[Options]]
     ends_with_faults: ClassVar[bool] = False
     """Whether the client is stopped before the proofs, so that the others can finish what it has sent."""
+    start_event: ClassVar[str] = "client_start"
+    """Faults begin only when the history has this event."""
 
     def __init__(
         self,

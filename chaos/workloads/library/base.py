@@ -5,7 +5,7 @@ The libraries retry for longer than any fault lasts. An error that a workload do
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Any, ClassVar, Final, Literal
 
 from chaos.foreign.clients import ForeignKind
 from chaos.foreign.driver import Call, LibraryError, run_driver
@@ -34,6 +34,8 @@ class LibraryOptions(Options, frozen=True, kw_only=True):
 class LibraryWorker(Worker):
     """Uses one client of a library for the whole run."""
 
+    start_event: ClassVar[str] = "library_connected"
+
     async def work(self, client: Client) -> None:
         await client.close()  # only the library connects to the brokers
         (program,), who = self._common.programs(), self.identity
@@ -50,6 +52,7 @@ class LibraryWorker(Worker):
                     if not attempts_left:
                         raise
                     self.writer.note("connection", program.name, str(error))
+            self.writer.note(self.start_event, program.name)
             await self.use(library)
 
     async def use(self, client: Call) -> None:
