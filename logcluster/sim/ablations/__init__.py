@@ -29,6 +29,7 @@ from logcluster.sim.ablations import (
     history,
     jobs,
     kafka,
+    messaging,
     moves,
     mqtt,
     producers,
@@ -78,6 +79,7 @@ _AREAS: Final = (
     tiering,
     standby,
     restores,
+    messaging,
 )
 
 _ALL: Final[dict[str, Ablation]] = {ablation.name: ablation for area in _AREAS for ablation in area.ABLATIONS}

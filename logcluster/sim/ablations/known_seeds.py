@@ -1,7 +1,7 @@
 """For each ablation without a scenario, a run that has caught it.
 
-A change of the product can change what a seed does, so a search only begins there. If `sim ablate --known -o json`
-needs many seeds for an ablation, enter the `seed` that it reports, or write a scenario.
+A change of the product can change what a seed does, so a search only begins there. If `sim ablate --known`
+needs many seeds for an ablation, run `scripts/renew-known-seeds NAME`, or write a scenario.
 """
 
 from __future__ import annotations
@@ -116,4 +116,11 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "restore-queue-leases": KnownSeed(2, duration_ms=3_000),
     "restore-redelivers": KnownSeed(3, duration_ms=3_000),
     "restore-mqtt-unacknowledged": KnownSeed(57, duration_ms=3_000),
+    "messaging-producer-in-token": KnownSeed(1, duration_ms=4_000),
+    "messaging-epoch-after-giving-up": KnownSeed(1, duration_ms=4_000),
+    "messaging-commit-acknowledged": KnownSeed(9, duration_ms=4_000),
+    "messaging-resume-after-acknowledged": KnownSeed(72, duration_ms=4_000),
+    "messaging-retry-finds-commit": KnownSeed(18, duration_ms=4_000),
+    "messaging-lease-in-transaction": KnownSeed(21, duration_ms=4_000),
+    "messaging-abandoned-memory": KnownSeed(9, duration_ms=4_000),
 }

@@ -12,7 +12,7 @@ DURATION_MS = 2_500
 pytestmark = pytest.mark.timeout(600)
 
 
-@pytest.mark.parametrize("seed", sized(small=[9], medium=[72], long=[28, 31, 54, 84]))
+@pytest.mark.parametrize("seed", sized(small=[72], medium=[9], long=[28, 31, 54, 84]))
 def test_messaging_seeds_pass(seed: int) -> None:
     result = run_seed(RunOptions(seed=seed, messaging=True, duration_ms=DURATION_MS))
     assert [str(finding) for finding in result.findings] == []

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
+from copy import deepcopy
+from functools import partial
 from typing import Any
 
 from logcluster.check.payload import encode
 from logcluster.check.placement import UNKNOWN_PARTITION
 from logcluster.client.records import ConsumerRecord
-from logcluster.model.errors import DiskFull, LogClusterError
+from logcluster.model.errors import Disconnected, DiskFull, LogClusterError
 from logcluster.rpc.credentials import Credentials
 from logcluster.sim.process import Process
 from logcluster.sim.workload.actor import Actor
@@ -50,6 +53,8 @@ class BookActor(Actor):
         """Take the time that an application needs."""
         if self.happens(0.5):
             await self.world.sleep_ms(self.pause_ms(self.rng.choice((10, 10, 40, 300))))
+        if self.happens(0.03):
+            await self.world.sleep_ms(1_300)  # longer than most leases
 
     def note_acknowledged(self, places: Iterable[Place]) -> None:
         for place in places:
@@ -62,7 +67,7 @@ class MessagingActor(BookActor):
     identity: Credentials | None = None
 
     async def session(self, process: Process) -> None:
-        async with MessagingClient(self.world, process, identity=self.identity) as client:
+        async with _UnreliableClient(self, process) as client:
             client.scope.spawn(self._disturb(client), name="disturb")
             try:
                 await self.use(client)
@@ -77,7 +82,7 @@ class MessagingActor(BookActor):
     async def _disturb(self, client: MessagingClient) -> None:
         timeout_ms, mean_ms = client.timeout_ms, self.rng.choice((100, 400))
         while not self.book.is_calm:
-            client.timeout_ms = self.rng.choice((20, 300, 1_500, timeout_ms, timeout_ms))
+            client.timeout_ms = self.rng.choice((1, 300, 1_500, timeout_ms, timeout_ms))
             client.attempt_ms = self.rng.choice((10, 100, 1_000, ATTEMPT_MS))
             await client.clock.sleep_ms(self.pause_ms(mean_ms))
             if self.happens(0.15):
@@ -120,6 +125,30 @@ class MessagingActor(BookActor):
             else:
                 voice.refused(operation, "an input is lost")
         return is_committed
+
+
+class _UnreliableClient(MessagingClient):
+    """Its load balancer loses responses, and forwards requests after their connections have broken."""
+
+    def __init__(self, actor: MessagingActor, process: Process) -> None:
+        super().__init__(actor.world, process, identity=actor.identity)
+        self._actor = actor
+        self._another = partial(MessagingClient, actor.world, process, identity=actor.identity)
+
+    async def attempt(self, method: str, request: Any, timeout_ms: int) -> Any:
+        if self._actor.happens(0.08):
+            self.scope.spawn(self._forward_late(method, deepcopy(request)), name="late")
+            raise Disconnected("the request is delayed")
+        response = await super().attempt(method, request, timeout_ms)
+        if self._actor.happens(0.08):
+            raise Disconnected("the response is lost")
+        return response
+
+    async def _forward_late(self, method: str, request: Any) -> None:
+        await self.clock.sleep_ms(self._rng.choice((0, 10, 30, 300)))
+        async with self._another() as client:
+            with suppress(LogClusterError):
+                await client.attempt(method, request, ATTEMPT_MS)
 
 
 def _consumer_record(topic: str, partition: int, record: Record) -> ConsumerRecord:

@@ -118,9 +118,9 @@ class MessagingClient:
                 request.timeout_ms = max(1, deadline_ms - self.clock.monotonic_ms())
             stub, began_ms = self.stub, self.clock.monotonic_ms()
             try:
-                return await getattr(stub, method)(request, timeout=(attempt_ms + wait_ms) / 1000)
-            except grpc.aio.AioRpcError as failure:
-                error = error_from_rpc(failure)
+                return await self.attempt(method, request, attempt_ms + wait_ms)
+            except LogClusterError as failure:
+                error = failure
             failure_count += 1
             is_doubtful |= not error.definite
             if 2 * (self.clock.monotonic_ms() - began_ms) > attempt_ms:
@@ -130,6 +130,13 @@ class MessagingClient:
                 if is_doubtful and error.definite:
                     raise errors.RequestTimedOut(f"an attempt had no result, and the last one: {error!r}") from error
                 raise error
+
+    async def attempt(self, method: str, request: Any, timeout_ms: int) -> Any:
+        """Make a unary call once."""
+        try:
+            return await getattr(self.stub, method)(request, timeout=timeout_ms / 1000)
+        except grpc.aio.AioRpcError as failure:
+            raise error_from_rpc(failure) from None
 
     async def receive(self, group: str, topic: str, max_records: int = 10, **fields: Any) -> pb.ReceiveResponse:
         """Lease records. `fields` are those of ReceiveRequest."""
@@ -215,7 +222,9 @@ class Transactor:
                 return bool(response.outcome == pb.TRANSACT_OUTCOME_COMMITTED)
             if response.HasField("error"):
                 error = error_from_detail(response.error)
-                if response.outcome == pb.TRANSACT_OUTCOME_REFUSED or client.clock.monotonic_ms() >= deadline_ms:
+                if response.outcome == pb.TRANSACT_OUTCOME_REFUSED:
                     raise error
+                if client.clock.monotonic_ms() >= deadline_ms:
+                    raise errors.BrokerNotAvailable(f"no attempt has taken effect in time: {error!r}")
                 failure_count += 1
                 await client.recover(None, error, failure_count)

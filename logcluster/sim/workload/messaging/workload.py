@@ -136,7 +136,7 @@ class MessagingWorkload:
         auditor = AuditingActor(world, ledger, book, "app-auditor")
         auditor.start()
         groups = sorted({actor.group for actor in self._actors if actor.group})
-        await self._wait("messaging-stuck", lambda: book.unfinished(groups))
+        await self._wait("messaging-stuck", lambda: () if any(book.violations()) else book.unfinished(groups))
         for actor in self._actors:
             actor.is_stopping = True
         await self._join(self._actors)
@@ -163,7 +163,7 @@ class MessagingWorkload:
         for actor in actors:
             actor.kill("the run ended before the outcome was known")
 
-    async def _wait(self, anomaly: str, obstacles: Callable[[], Iterator[str]]) -> None:
+    async def _wait(self, anomaly: str, obstacles: Callable[[], Iterable[str]]) -> None:
         deadline_ms = self._world.now_ms + TIMEOUT_MS
         while any(obstacles()) and self._world.now_ms < deadline_ms:
             await self._world.sleep_ms(TICK_MS)

@@ -23,6 +23,7 @@ from logcluster.sim.standby.book import ANOMALIES as STANDBY_ANOMALIES
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
 from logcluster.sim.workload.jobs import ANOMALIES as JOB_ANOMALIES
 from logcluster.sim.workload.kafka.actor import ANOMALIES as KAFKA_ANOMALIES
+from logcluster.sim.workload.messaging.book import ANOMALIES as MESSAGING_ANOMALIES
 from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 from logcluster.sim.workload.scheduling import ANOMALIES as SCHEDULE_ANOMALIES
 
@@ -67,7 +68,7 @@ def test_description_is_whole(ablation: Ablation) -> None:
 @pytest.mark.parametrize("ablation", CASES)
 def test_what_is_expected_can_be_found(ablation: Ablation) -> None:
     beside_the_history = {*GROUP_ANOMALIES, *SCHEDULE_ANOMALIES, *JOB_ANOMALIES, *KAFKA_ANOMALIES, *STANDBY_ANOMALIES}
-    of_gateways = {*ROUTING_ANOMALIES, *MQTT_ANOMALIES, *SQS_ANOMALIES, *BACKUP_ANOMALIES}
+    of_gateways = {*ROUTING_ANOMALIES, *MQTT_ANOMALIES, *SQS_ANOMALIES, *BACKUP_ANOMALIES, *MESSAGING_ANOMALIES}
     assert ablation.expected <= {*INVARIANTS, *checker.rules(), *LIVENESS, *beside_the_history, *of_gateways}
 
 

@@ -1,0 +1,74 @@
+"""Safeguards of MessagingService: a client can continue at any broker without losing or repeating anything."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from logcluster.messaging.sending import Sending
+from logcluster.messaging.subscribing.progress import Progress
+from logcluster.messaging.transacting import Transacting
+from logcluster.messaging.transacting_writes import Writes
+from logcluster.sim.ablations.ablation import Ablation
+from logcluster.sim.ablations.editing import Edit, Patch
+
+_ablation: Final = partial(Ablation, profile="messaging")
+
+ABLATIONS: Final = (
+    _ablation(
+        name="messaging-producer-in-token",
+        safeguard="every attempt of a Send writes with the producer ID of its token",
+        promise="P4",
+        source="KIP-98: a leader recognizes a retry by its producer ID and sequence",
+        expected=frozenset({"duplicate"}),
+        patch=Patch(Edit(Sending.send, "Writer(caller, token.producer_id,", "Writer(caller, await self._ids.take(),")),
+    ),
+    _ablation(
+        name="messaging-epoch-after-giving-up",
+        safeguard="a producer that has given up on records continues in a new epoch",
+        promise="P1",
+        source="KIP-360: new records must not reuse the sequences of a batch whose outcome is unknown",
+        expected=frozenset({"lost-write", "unseen", "offset-reassigned", "inconsistent-offsets", "messaging-refused"}),
+        patch=Patch(Edit(Sending.open, "await self._in_next_epoch(", "(")),
+    ),
+    _ablation(
+        name="messaging-commit-acknowledged",
+        safeguard="a subscription commits what its client has acknowledged, not what it has sent",
+        promise="P6",
+        source="at-least-once delivery",
+        expected=frozenset({"messaging-commit-ahead"}),
+        patch=Patch(Edit(Progress.commit, "track.processed - 1", "track.position - 1")),
+    ),
+    _ablation(
+        name="messaging-resume-after-acknowledged",
+        safeguard="a new stream continues after the acknowledgements of the broken one",
+        promise="P4",
+        source="a subscriber whose broker dies before it has committed",
+        expected=frozenset({"nonmonotonic-poll", "messaging-redelivered"}),
+        patch=Patch(Edit(Progress.acknowledge, "self._early[key] =", "_ =")),
+    ),
+    _ablation(
+        name="messaging-retry-finds-commit",
+        safeguard="a retried Transact reports that its transaction has already committed",
+        promise="P9",
+        source="a commit whose response is lost",
+        expected=frozenset({"G1a", "messaging-processed-twice"}),
+        patch=Patch(Edit(Transacting._resolve, 'outcome == "commit"', "False")),
+    ),
+    _ablation(
+        name="messaging-lease-in-transaction",
+        safeguard="a transaction aborts if the lease of one of its inputs has ended",
+        promise="P5",
+        source="a slow worker, whose job has gone to another one",
+        expected=frozenset({"messaging-processed-twice"}),
+        patch=Patch(Edit(Writes._accept, "raise self.loss", "self.loss = None")),
+    ),
+    _ablation(
+        name="messaging-abandoned-memory",
+        safeguard="a transaction whose client has left returns its memory to the pool",
+        promise="P10",
+        source="a client that retries at another broker",
+        expected=frozenset({"messaging-leak"}),
+        patch=Patch(Edit(Transacting._abort_later, "self._forget(run)", "pass")),
+    ),
+)
