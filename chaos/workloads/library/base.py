@@ -5,6 +5,7 @@ The libraries retry for longer than any fault lasts. An error that a workload do
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from typing import Any, ClassVar, Final, Literal
 
 from chaos.foreign.clients import ForeignKind
@@ -31,7 +32,7 @@ class LibraryOptions(Options, frozen=True, kw_only=True):
         return (LIBRARIES[self.language],)
 
 
-class LibraryWorker(Worker):
+class LibraryWorker(Worker, ABC):
     """Uses one client of a library for the whole run."""
 
     start_event: ClassVar[str] = "library_connected"
@@ -55,9 +56,9 @@ class LibraryWorker(Worker):
             self.writer.note(self.start_event, program.name)
             await self.use(library)
 
+    @abstractmethod
     async def use(self, client: Call) -> None:
         """Work until told to stop."""
-        raise NotImplementedError
 
 
 def outgoing(record: OutgoingRecord, **more: Any) -> dict[str, Any]:

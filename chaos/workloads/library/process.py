@@ -91,7 +91,7 @@ class LibraryProcessWorker(LibraryWorker):
         return False
 
     async def _work(self, client: Call, voice: Voice) -> None:
-        options, settling = self.options, self.voice()
+        options = self.options
         # A library asks for a job only when a handler is free, which bounds the time of the delivery from below.
         freed_ns = deque([monotonic_ns()] * HANDLERS)
         worker = await client.open(
@@ -105,7 +105,9 @@ class LibraryProcessWorker(LibraryWorker):
             meta["delivery_count"] = fields["delivery_count"]
             voice.mark("deliver", polled(voice, [record]), failure_count=0, asked_ns=asked_ns, **meta)
             await self.rest(self.pause_ms(HANDLING_MS))
+            settling = self.voice()  # the checker expects the writes of one voice in order, but handlers overlap
             await self._settle(client, job, settling, meta)
+            self.release(settling)
             freed_ns.append(monotonic_ns())
             await job.ask("finish")
 
