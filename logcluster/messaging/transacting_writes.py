@@ -11,7 +11,7 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.leases import LeaseRequests
 from logcluster.broker.requests.typed_records import RECORD_COST
-from logcluster.core.messaging.producer_tokens import layout_of
+from logcluster.core.messaging.producer_tokens import CALL_SIZE_BYTES_MAX, layout_of
 from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.appending import Appender, Writer
 from logcluster.messaging.backend import Backend
@@ -93,6 +93,11 @@ class Writes:
             if len(items) > limit:
                 raise InvalidRequest(f"a transaction can have at most {limit:,} {name}, not {len(items):,}")
         check_count(sum(len(output.records) for output in request.outputs))
+        if (size_bytes := sum(output.ByteSize() for output in request.outputs)) > CALL_SIZE_BYTES_MAX:
+            raise errors.MessageTooLarge(
+                f"the outputs of a transaction can have at most {CALL_SIZE_BYTES_MAX:,} bytes, not {size_bytes:,}",
+                hint="use smaller transactions",
+            )
         await run_in_turns(self._prepare_offsets(request.acknowledgements), self._backend.turns)
         for receipt in request.receipts:
             self._check_input(receipt.group, receipt.topic)

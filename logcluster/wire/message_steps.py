@@ -27,6 +27,12 @@ _UNDIVIDED_SIZE_BYTES_MAX: Final = 16 * KIB
 _RUN_ENTRIES_MAX: Final = 64
 _BYTES_PER_LOOK: Final = 6
 """Of messages as small as they can be."""
+_SHORT_MESSAGES: Final = frozenset(
+    f"logcluster.v1.{name}"
+    for name in ("SendRequest", "SettleRequest", "SubscribeRequest", "TransactRequest", "TopicRecords")
+)
+_SHORT_FIELDS_MAX: Final = 150_000
+"""For the direct fields of all `_SHORT_MESSAGES` in a request. Their handlers have lower limits."""
 
 _VARINT: Final = 0
 _FIXED64: Final = 1
@@ -39,6 +45,7 @@ class _MessageField(NamedTuple):
     name: str
     is_repeated: bool
     type: Descriptor
+    is_short: bool
 
 
 def _is_repeated(field: Any) -> bool:
@@ -50,7 +57,9 @@ def _is_repeated(field: Any) -> bool:
 def _message_fields(descriptor: Descriptor) -> dict[int, _MessageField]:
     """The fields that are messages and may be merged piece by piece; entries of maps may not."""
     return {
-        field.number: _MessageField(field.name, _is_repeated(field), field.message_type)
+        field.number: _MessageField(
+            field.name, _is_repeated(field), field.message_type, field.message_type.full_name in _SHORT_MESSAGES
+        )
         for field in descriptor.fields
         if field.message_type is not None and not field.message_type.GetOptions().map_entry
     }
@@ -83,14 +92,14 @@ class MessageSteps:
 
     Raises, during iteration:
         DecodeError: the data is not a valid message of this type.
-        InvalidRequest: it has more than `MESSAGE_FIELDS_MAX` fields.
+        InvalidRequest: it has too many fields.
     """
 
     def __init__(self, message: Message, data: Buffer) -> None:
         self.message = message
         self._data = memoryview(data)
         self._cost = 0
-        self._field_count = 0
+        self._field_count = self._short_field_count = 0
 
     def __iter__(self) -> Steps[None]:
         return self._merge(self.message, 0, len(self._data))
@@ -98,19 +107,20 @@ class MessageSteps:
     def _merge(self, message: Message, start: int, end: int) -> Steps[None]:
         data = self._data
         fields = _message_fields(message.DESCRIPTOR)
+        is_short = message.DESCRIPTOR.full_name in _SHORT_MESSAGES
         position = start
         while position < end:
             before = position
             number, body, position = next_field(data, position, end)
-            self._count_fields(1)
+            self._count_fields(1, is_short)
             field = fields.get(number)
             if field is not None:
-                if position - body > _UNDIVIDED_SIZE_BYTES_MAX:
+                if position - body > _UNDIVIDED_SIZE_BYTES_MAX or (field.is_short and data[before] & 7 == _SIZED):
                     message.MergeFromString(bytes(data[start:before]))
                     yield from self._merge(_part(message, field), body, position)
                     start = position
                 else:
-                    position = self._skip_run(data[before], position, end)
+                    position = self._skip_run(data[before], position, end, is_short)
                     self._cost += (position - body) // _BYTES_PER_LOOK
             if self._cost >= STEP_COST_MAX:
                 message.MergeFromString(bytes(data[start:position]))
@@ -119,7 +129,7 @@ class MessageSteps:
                 self._cost = 0
         message.MergeFromString(bytes(data[start:end]))
 
-    def _skip_run(self, tag: int, position: int, end: int) -> int:
+    def _skip_run(self, tag: int, position: int, end: int, is_short: bool) -> int:
         """Skip up to a step's worth of further small entries of a list, at a fraction of the cost of `next_field`."""
         if tag >= 0x80 or tag & 7 != _SIZED:
             return position
@@ -132,10 +142,14 @@ class MessageSteps:
                 break
             position = after
             count += 1
-        self._count_fields(count)
+        self._count_fields(count, is_short)
         return position
 
-    def _count_fields(self, count: int) -> None:
+    def _count_fields(self, count: int, is_short: bool) -> None:
+        if is_short:
+            self._short_field_count += count
+            if self._short_field_count > _SHORT_FIELDS_MAX:
+                raise InvalidRequest("the request has too many entries", hint="divide them among several requests")
         self._cost += FIELD_COST * count
         self._field_count += count
         if self._field_count > MESSAGE_FIELDS_MAX:

@@ -39,6 +39,8 @@ class Track:
     is_started: bool = False
     """Whether the subscriber has been told where this pass starts."""
     is_revoked: bool = False
+    is_rewound: bool = False
+    """Whether a recall has moved the position back, possibly below what a transaction has committed."""
     unacknowledged: array[int] = field(default_factory=lambda: array("q"))
     sizes: array[int] = field(default_factory=lambda: array("I"))
 
@@ -53,7 +55,7 @@ class Track:
 
     @property
     def is_readable(self) -> bool:
-        return self.is_started and not self.is_revoked
+        return self.is_started and not (self.is_revoked or self.is_rewound)
 
 
 class Window:
@@ -81,7 +83,7 @@ class Window:
         track.committed, track.is_started = None, False
 
     def start(self, track: Track) -> None:
-        track.is_started = True
+        track.is_started, track.is_rewound = True, False
         self.version += 1
 
     def sent(self, track: Track, offsets: Sequence[int], record_bytes: int) -> None:
@@ -115,6 +117,7 @@ class Window:
         if not self.is_recalling:
             return False
         for track in self.tracks.values():
+            track.is_rewound |= bool(track.unacknowledged)
             track.position = track.processed
             self._forget(track, len(track.unacknowledged))
         self.is_recalling = False

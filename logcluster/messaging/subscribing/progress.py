@@ -6,6 +6,7 @@ reset replaces the metadata, so the acknowledgements that a reconnecting client 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final
@@ -16,7 +17,7 @@ from logcluster.messaging.cursors import Cursor, cursor_of
 from logcluster.messaging.subscribing.leaders import Leaders
 from logcluster.messaging.subscribing.member import Member
 from logcluster.messaging.subscribing.options import check_partition_count
-from logcluster.messaging.subscribing.session import ID_PREFIX, Session
+from logcluster.messaging.subscribing.session import ID_PREFIX, Session, topic_recreated
 from logcluster.model.errors import (
     FencedMemberEpoch,
     InvalidRequest,
@@ -31,6 +32,7 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2, groups_pb2, messaging_pb
 PARTITION_BYTES: Final = KIB
 PARTITIONS_PER_CALL: Final = 500
 PASS_ID_BYTES_MAX: Final = 64
+_PARTITION_COUNT: Final = re.compile(ID_PREFIX + r".*/(\d{1,9})")
 MEMBERSHIP_ERRORS: Final = (UnknownMemberId, FencedMemberEpoch, StaleMemberEpoch, PartitionNotAssigned)
 
 
@@ -47,12 +49,14 @@ class Progress:
         """The acknowledgements of partitions that this stream has not started."""
         self._resumed: set[str] = set()
         """The topics in which every partition without a position is newer than the subscription."""
+        self.is_window_full = False
+        """Set it to make the next step look for records that Transact has committed."""
         self._positions: list[pb.Acknowledgement] = []
         self._charged_count = 0
 
     @property
     def is_starting(self) -> bool:
-        return not all(track.is_started for track in self._window.tracks.values())
+        return not all(track.is_started and not track.is_rewound for track in self._window.tracks.values())
 
     @property
     def needs_commit(self) -> bool:
@@ -66,6 +70,8 @@ class Progress:
         if topic not in session.topic_ids or cursor.group != session.group or not cursor.pass_id:
             raise InvalidRequest("an acknowledgement belongs to a subscription with another topic or group")
         is_recreated = cursor.topic_id != session.topic_ids[topic]
+        if is_recreated and not session.group:
+            raise topic_recreated(topic)
         if is_recreated or not session.group:
             self._resumed.add(topic)
         if is_recreated:
@@ -88,6 +94,7 @@ class Progress:
         session, window = self._session, self._window
         if session.group:
             await self._follow_assignment()
+            await self._follow_transactions()
         else:
             await self._follow_topics()
         unplaced = [track for track in window.tracks.values() if not track.pass_id]
@@ -134,6 +141,23 @@ class Progress:
                 if self._window.set_revoked(track, key in revoked):
                     session.send(pb.SubscribeResponse(recall=True))
 
+    async def _follow_transactions(self) -> None:
+        """Acknowledge the inputs that Transact has committed through any broker, in case the client does not."""
+        session, window = self._session, self._window
+        is_full, self.is_window_full = self.is_window_full, False
+        due = [track for track in window.tracks.values() if track.is_rewound or (is_full and track.unacknowledged)]
+        if not due:
+            return
+        async for tracks in in_turns(due, self._clock, size=PARTITIONS_PER_CALL):
+            rewound = {track for track in tracks if track.is_rewound}  # a later rewind needs a later response
+            for item in await self._member.offsets(map(_assigned, tracks), require_stable=True):
+                track = window.tracks[item.topic, item.partition]
+                if window.acknowledge(track, item.offset - 1, _epoch_in(item), item.metadata):
+                    session.writable.notify()
+                if track in rewound:
+                    window.start(track)
+            session.rerouted.set()
+
     async def _follow_topics(self) -> None:
         session = self._session
         topics = filter(None, map(session.backend.image().topics.get, session.topic_ids.values()))
@@ -168,12 +192,14 @@ class Progress:
                 window.place(track, item.offset, _epoch_in(item), item.metadata)
                 track.committed = item.offset
             else:
-                window.place(track, item.offset, _epoch_in(item), session.new_id())
+                window.place(track, item.offset, _epoch_in(item), session.new_pass_id(track))
         return unread
 
     async def _look_up(self, tracks: Sequence[Track]) -> None:
         """Place partitions as the options say. All records of a partition that was added later are new."""
         session, options = self._session, self._session.options
+        if tracks and session.group and options.latest:
+            await self._learn_partition_counts({track.topic for track in tracks})
         first, last = [], []
         for track in tracks:
             is_new = track.topic in self._resumed or track.partition >= session.partition_counts[track.topic]
@@ -182,16 +208,29 @@ class Progress:
             elif session.group:
                 first.append(track)
             else:
-                self._window.place(track, 0 if is_new else options.offset, None, session.new_id())
+                self._window.place(track, 0 if is_new else options.offset, None, session.new_pass_id(track))
         # The end comes first, so that no record can arrive between a search without a result and the end.
         found = await self._leaders.offsets(last, position=data_pb2.OFFSET_POSITION_LATEST)
         if options.HasField("timestamp_ms"):
             by_time = await self._leaders.offsets(list(found), timestamp_ms=options.timestamp_ms)
             found = {track: item if item.HasField("offset") else found[track] for track, item in by_time.items()}
         for track, item in found.items():
-            self._window.place(track, item.offset, _epoch_in(item), session.new_id())
+            self._window.place(track, item.offset, _epoch_in(item), session.new_pass_id(track))
         for track, item in (await self._leaders.offsets(first, position=data_pb2.OFFSET_POSITION_EARLIEST)).items():
-            self._window.place(track, item.offset, None, session.new_id())
+            self._window.place(track, item.offset, None, session.new_pass_id(track))
+
+    async def _learn_partition_counts(self, topics: Collection[str]) -> None:
+        """Read from the committed pass IDs how many partitions the topics had when the group began."""
+        ids, counts = self._session.topic_ids, self._session.partition_counts
+        oldest = [
+            AssignedPartition(topic, ids[topic], index)
+            for topic in sorted(topics)
+            for index in range(min(counts[topic], PARTITIONS_PER_CALL))
+        ]
+        async for some in in_turns(oldest, self._clock, size=PARTITIONS_PER_CALL):
+            for item in await self._member.offsets(some, require_stable=False):
+                if found := _PARTITION_COUNT.fullmatch(item.metadata):
+                    counts[item.topic] = min(counts[item.topic], int(found[1]))
 
     def _start(self, track: Track) -> None:
         if (early := self._early.pop((track.topic, track.partition), None)) is not None:

@@ -263,7 +263,7 @@ class Reader:
             self._postpone(track)  # a new pass would void their acknowledgements
         else:
             self._log_move(track, end.end_offset)
-            session.window.place(track, end.end_offset, None, session.new_id())
+            session.window.place(track, end.end_offset, None, session.new_pass_id(track))
             track.is_truncated = True
             session.progressed.set()
 

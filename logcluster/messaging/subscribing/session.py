@@ -15,7 +15,7 @@ from logcluster.messaging.backend import Backend
 from logcluster.messaging.cursors import Cursor
 from logcluster.messaging.subscribing.options import UNACKNOWLEDGED_DEFAULT
 from logcluster.model.caller import Caller
-from logcluster.model.errors import LimitExceeded, Overloaded
+from logcluster.model.errors import LimitExceeded, Overloaded, UnknownTopicId
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 from logcluster.runtime.wakeups import Signal
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
@@ -29,7 +29,8 @@ class Session:
     """One stream's options, window, memory and unsent responses.
 
     Attributes:
-        topic_ids, partition_counts: by topic name, as they were when the stream was opened.
+        topic_ids: by topic name, as they were when the stream was opened.
+        partition_counts: by topic name, when the subscription or its group began, as far as that is known.
         writable: notified when the window or the connection may have room.
         progressed: set when there may be something to commit, start or release.
         rerouted: set when the fetches may have to change.
@@ -73,6 +74,10 @@ class Session:
     def new_id(self) -> str:
         """Return a unique ID that sorts after earlier ones."""
         return f"{ID_PREFIX}{self.backend.clock.now_ms():012x}-{self.backend.entropy.random_id()[-6:].hex()}"
+
+    def new_pass_id(self, track: Track) -> str:
+        """Return an ID that also tells later members which partitions are newer than the group."""
+        return f"{self.new_id()}/{self.partition_counts[track.topic]}"
 
     def cursor(self, track: Track) -> Cursor:
         member_id = self.membership.member_id if self.group else ""
@@ -131,6 +136,10 @@ def check_memory(pool: Pool, user: str, size_bytes: int) -> None:
         pool.check(user, size_bytes)
     except LimitExceeded as error:
         raise Overloaded(error.message, hint=error.hint, limit=pool.limit, retry_after_ms=RETRY_AFTER_MS) from None
+
+
+def topic_recreated(name: str) -> UnknownTopicId:
+    return UnknownTopicId(f"topic {name!r} was deleted and created again", hint="subscribe again", topic=name)
 
 
 async def pause(event: asyncio.Event, timeout_ms: int) -> None:

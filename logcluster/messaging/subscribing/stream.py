@@ -15,7 +15,7 @@ from logcluster.messaging.subscribing.member import Member
 from logcluster.messaging.subscribing.options import PARTITIONS_MAX, checked_topics
 from logcluster.messaging.subscribing.progress import MEMBERSHIP_ERRORS, Progress
 from logcluster.messaging.subscribing.reader import FAILING_MS_MAX, Reader
-from logcluster.messaging.subscribing.session import Session, check_memory, pause
+from logcluster.messaging.subscribing.session import Session, check_memory, pause, topic_recreated
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     Disconnected,
@@ -24,7 +24,6 @@ from logcluster.model.errors import (
     LogClusterError,
     PartitionNotAssigned,
     RequestTimedOut,
-    UnknownTopicId,
     UnknownTopicOrPartition,
 )
 from logcluster.model.limits import KIB
@@ -256,6 +255,9 @@ class _Stream:
             self._backend.check_current()
             raise LeaderNotAvailable(f"{track.topic}-{track.partition} has no leader")
         self._is_keepalive_due = not self._is_keepalive_due
+        if self._is_keepalive_due and session.group and not session.window.room:
+            self._progress.is_window_full = True
+            session.progressed.set()
         if self._is_keepalive_due and session.is_accepted and not session.unsent:
             session.send(pb.SubscribeResponse())
 
@@ -286,7 +288,7 @@ class _Stream:
         if topic is None:
             raise UnknownTopicOrPartition(f"topic {name!r} was deleted", topic=name)
         if topic.topic_id != self._session.topic_ids[name]:
-            raise UnknownTopicId(f"topic {name!r} was deleted and created again", hint="subscribe again", topic=name)
+            raise topic_recreated(name)
         return topic
 
 

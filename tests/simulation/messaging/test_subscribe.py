@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
+from unittest.mock import patch
 
 import grpc
 import pytest
@@ -11,6 +12,7 @@ from support.sim.teams import PASSWORD, with_teams
 
 from logcluster.messaging.cursors import cursor_of
 from logcluster.messaging.subscribing.stream import SILENCE_MS, TAKEOVER_MS
+from logcluster.messaging.transacting_coordinators import Coordinators
 from logcluster.model import errors
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import KIB, MIB
@@ -251,7 +253,7 @@ async def test_presented_acknowledgements_outlast_the_member_but_not_a_reset_or_
     await scene.admin.create_topic("t", partitions=1)
     await scene.write(5)
     assert len(await resume(sent[2])) == 5
-    assert len(await received(await scene.raw(ungrouped[2], latest=True))) == 5
+    assert isinstance(await error_of(await scene.raw(ungrouped[2])), errors.UnknownTopicId)
 
 
 @with_scene()
@@ -271,6 +273,48 @@ async def test_a_start_stays_fixed_and_new_partitions_are_read_from_their_first_
     for subscription in subscriptions:
         assert await drain(subscription) == [(0, 2), (1, 0)]
     assert await drain(await scene.subscribe(partitions=[1, 1])) == [(1, 0)]
+
+
+@with_scene(2)
+async def test_latest_skips_records_only_in_the_partitions_that_the_group_began_with(scene):
+    await scene.write(1, (0, 1))
+    await (await scene.subscribe(group="g", latest=True)).close()
+    await scene.admin.groups.delete_offsets("g", [("t", 0)])  # as if its first member had failed
+    for added in (2, 3):
+        await scene.admin.create_partitions("t", added + 1)
+        await scene.write(2, (added,))
+        subscription = await scene.subscribe(group="g", latest=True)
+        assert await drain(subscription) == span(0, 2, (added,))
+        await subscription.close()
+
+
+@with_scene()
+async def test_inputs_of_a_transaction_leave_a_full_window_without_an_acknowledgement(scene):
+    await scene.write(6)
+    sent = await received(call := await scene.raw(group="g", max_unacknowledged=3))
+    transact = Transactor(await scene.client()).transact
+    assert await transact({}, acknowledgements=sent[1:2])
+    assert not await transact({}, acknowledgements=sent[:1])  # an input includes the earlier ones
+    assert [one.offset for one in await received(call)] == [3, 4]
+
+
+@with_scene(2)
+async def test_a_recall_repeats_no_input_of_a_transaction_even_if_its_commit_is_pending(scene):
+    async def end_late(*arguments, end=Coordinators.end):
+        await call.write(pb.SubscribeRequest(recalled=True))
+        await scene.sleep_ms(300)
+        return await end(*arguments)
+
+    await scene.write(3, (0, 1))
+    call = await scene.raw(group="g")
+    inputs = [one for one in await received(call) if one.offset == 1]
+    other = await scene.subscribe(group="g")
+    while not (await call.read()).recall:
+        pass
+    with patch.object(Coordinators, "end", end_late):
+        assert await Transactor(await scene.client()).transact({}, acknowledgements=inputs)
+    kept = [(one.partition, one.offset) for one in await received(call) + await received(call)]
+    assert sorted(kept + await drain(other)) == span(2, 3, (0, 1))
 
 
 @with_scene()

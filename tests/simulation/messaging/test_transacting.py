@@ -336,6 +336,7 @@ async def test_a_refused_request_writes_nothing_and_costs_no_id(teams, via):
         ("absent", records(0), errors.UnknownTopicOrPartition),
         ("wide", [Record(partition=3)], errors.UnknownTopicOrPartition),
         ("wide", records(0, size=30_000), errors.MessageTooLarge),
+        ("wide", records(0, size=17_000) * 1_000, errors.MessageTooLarge),
         ("wide", [Record(deliver_at_ms=1)], errors.InvalidRequest),
         ("wide", [Record()] * 10_000, errors.InvalidRequest),
         (TRANSACTION_TOPIC, records(0), errors.InvalidTopic),

@@ -9,7 +9,7 @@ from hypothesis import given, settings, strategies as st
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.steps import STEP_COST_MAX
 from logcluster.wire import message_steps
-from logcluster.wire.gen.logcluster.v1 import admin_pb2, data_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import admin_pb2, data_pb2 as pb, messaging_pb2
 from logcluster.wire.message_steps import MessageSteps, is_quick
 
 RECORD = st.builds(
@@ -123,3 +123,27 @@ def test_a_request_with_more_fields_than_anybody_needs_is_refused(monkeypatch: p
     parse(pb.ProduceRequest(), empty_records(99_000))
     with pytest.raises(InvalidRequest, match="more than 100000 fields"):
         parse(pb.ProduceRequest(), empty_records(100_001))
+
+
+@pytest.mark.parametrize(
+    "piece",
+    [
+        messaging_pb2.SendRequest(records=[{}] * 1_000),
+        messaging_pb2.TransactRequest(outputs=[{"records": [{}] * 1_000}]),
+        messaging_pb2.TransactRequest(receipts=[{}] * 1_000),
+        messaging_pb2.SubscribeRequest(acknowledgements=[{}] * 1_000),
+        messaging_pb2.SettleRequest(actions=[{}] * 1_000),
+    ],
+)
+def test_a_messaging_request_with_too_many_entries_is_refused_early(piece: Message) -> None:
+    message = type(piece)()
+    with pytest.raises(InvalidRequest, match="entries"):
+        parse(message, piece.SerializeToString() * 300)
+    assert message.ByteSize() < 160 * piece.ByteSize()
+
+
+def test_the_longest_valid_transaction_is_parsed() -> None:
+    outputs, message = [{"topic": "t", "records": [{}]}] * 10_000, messaging_pb2.TransactRequest()
+    request = messaging_pb2.TransactRequest(outputs=outputs, acknowledgements=[{}] * 100_000, receipts=[{}] * 1_000)
+    parse(message, request.SerializeToString())
+    assert message == request
