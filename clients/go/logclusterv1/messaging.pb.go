@@ -92,8 +92,8 @@ const (
 	TransactOutcome_TRANSACT_OUTCOME_COMMITTED   TransactOutcome = 1
 	// Nothing has taken effect. Call again with the new token.
 	TransactOutcome_TRANSACT_OUTCOME_REPEAT TransactOutcome = 2
-	// Nothing has taken effect, because the client no longer holds an input. Unless another client has
-	// finished it, that input is delivered again. Reopen its stream without acknowledging it.
+	// Nothing has taken effect, because the client no longer holds an input. Unless it is already
+	// acknowledged, that input is delivered again. Reopen its stream without acknowledging it.
 	TransactOutcome_TRANSACT_OUTCOME_INPUT_LOST TransactOutcome = 3
 	// Nothing has taken effect, and `error` is permanent.
 	TransactOutcome_TRANSACT_OUTCOME_REFUSED TransactOutcome = 4
@@ -563,7 +563,8 @@ type SubscribeRequest struct {
 	// Only in the first message.
 	Options *SubscribeOptions `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
 	// In the first message: the latest acknowledgement of each partition on earlier streams of this
-	// subscriber. Delivery continues after them.
+	// subscriber. Delivery continues after them. Without a group, the stream ends with UnknownTopicId
+	// if the topic has been replaced.
 	Acknowledgements []*Acknowledgement `protobuf:"bytes,2,rep,name=acknowledgements,proto3" json:"acknowledgements,omitempty"`
 	// Answers `recall`, together with the acknowledgements of everything that was processed.
 	Recalled      bool `protobuf:"varint,3,opt,name=recalled,proto3" json:"recalled,omitempty"`
@@ -751,6 +752,7 @@ type isSubscribeOptions_Start interface {
 }
 
 type SubscribeOptions_Latest struct {
+	// The end. A partition that is added after the subscriber or its group began is read in full.
 	Latest bool `protobuf:"varint,4,opt,name=latest,proto3,oneof"`
 }
 
@@ -1308,9 +1310,17 @@ type TransactRequest struct {
 	IsRetry bool `protobuf:"varint,2,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
 	// At most 10,000 records and 16 MiB in total.
 	Outputs []*TopicRecords `protobuf:"bytes,3,rep,name=outputs,proto3" json:"outputs,omitempty"`
-	// Inputs from subscriptions with a group. A partition may be listed several times.
+	// Inputs from subscriptions with a group, at most 100,000. List at least the first and the last
+	// input of each partition: the outcome is INPUT_LOST if a listed one is already committed.
+	//
+	// An input also acknowledges all earlier records of its partition, which are not delivered again.
+	// Therefore, commit the inputs of a partition in order, one transaction at a time.
+	//
+	// Wait for the outcome before you answer a recall. After COMMITTED, and never before, also
+	// acknowledge the inputs on their stream. Otherwise, it pauses for up to a second whenever it
+	// reaches `max_unacknowledged`.
 	Acknowledgements []*Acknowledgement `protobuf:"bytes,4,rep,name=acknowledgements,proto3" json:"acknowledgements,omitempty"`
-	// Inputs from queues.
+	// Inputs from queues, at most 1,000.
 	Receipts []*QueueReceipt `protobuf:"bytes,5,rep,name=receipts,proto3" json:"receipts,omitempty"`
 	// The transactional ID is this prefix and a random suffix. The default is the user's name and a dot.
 	TransactionalIdPrefix string `protobuf:"bytes,6,opt,name=transactional_id_prefix,json=transactionalIdPrefix,proto3" json:"transactional_id_prefix,omitempty"`

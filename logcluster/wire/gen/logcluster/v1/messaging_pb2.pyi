@@ -70,8 +70,8 @@ class _TransactOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Trans
     TRANSACT_OUTCOME_REPEAT: _TransactOutcome.ValueType  # 2
     """Nothing has taken effect. Call again with the new token."""
     TRANSACT_OUTCOME_INPUT_LOST: _TransactOutcome.ValueType  # 3
-    """Nothing has taken effect, because the client no longer holds an input. Unless another client has
-    finished it, that input is delivered again. Reopen its stream without acknowledging it.
+    """Nothing has taken effect, because the client no longer holds an input. Unless it is already
+    acknowledged, that input is delivered again. Reopen its stream without acknowledging it.
     """
     TRANSACT_OUTCOME_REFUSED: _TransactOutcome.ValueType  # 4
     """Nothing has taken effect, and `error` is permanent."""
@@ -83,8 +83,8 @@ TRANSACT_OUTCOME_COMMITTED: TransactOutcome.ValueType  # 1
 TRANSACT_OUTCOME_REPEAT: TransactOutcome.ValueType  # 2
 """Nothing has taken effect. Call again with the new token."""
 TRANSACT_OUTCOME_INPUT_LOST: TransactOutcome.ValueType  # 3
-"""Nothing has taken effect, because the client no longer holds an input. Unless another client has
-finished it, that input is delivered again. Reopen its stream without acknowledging it.
+"""Nothing has taken effect, because the client no longer holds an input. Unless it is already
+acknowledged, that input is delivered again. Reopen its stream without acknowledging it.
 """
 TRANSACT_OUTCOME_REFUSED: TransactOutcome.ValueType  # 4
 """Nothing has taken effect, and `error` is permanent."""
@@ -324,7 +324,8 @@ class SubscribeRequest(_message.Message):
     @_builtins.property
     def acknowledgements(self) -> _containers.RepeatedCompositeFieldContainer[Global___Acknowledgement]:
         """In the first message: the latest acknowledgement of each partition on earlier streams of this
-        subscriber. Delivery continues after them.
+        subscriber. Delivery continues after them. Without a group, the stream ends with UnknownTopicId
+        if the topic has been replaced.
         """
 
     def __init__(
@@ -361,6 +362,7 @@ class SubscribeOptions(_message.Message):
     takes over the partitions of the broken one.
     """
     latest: _builtins.bool
+    """The end. A partition that is added after the subscriber or its group began is read in full."""
     timestamp_ms: _builtins.int
     """The first record at or after this Unix time in milliseconds."""
     offset: _builtins.int
@@ -665,11 +667,20 @@ class TransactRequest(_message.Message):
 
     @_builtins.property
     def acknowledgements(self) -> _containers.RepeatedCompositeFieldContainer[Global___Acknowledgement]:
-        """Inputs from subscriptions with a group. A partition may be listed several times."""
+        """Inputs from subscriptions with a group, at most 100,000. List at least the first and the last
+        input of each partition: the outcome is INPUT_LOST if a listed one is already committed.
+
+        An input also acknowledges all earlier records of its partition, which are not delivered again.
+        Therefore, commit the inputs of a partition in order, one transaction at a time.
+
+        Wait for the outcome before you answer a recall. After COMMITTED, and never before, also
+        acknowledge the inputs on their stream. Otherwise, it pauses for up to a second whenever it
+        reaches `max_unacknowledged`.
+        """
 
     @_builtins.property
     def receipts(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueReceipt]:
-        """Inputs from queues."""
+        """Inputs from queues, at most 1,000."""
 
     def __init__(
         self,
