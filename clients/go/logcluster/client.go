@@ -62,7 +62,8 @@ type Client struct {
 	mu        sync.Mutex
 	addresses []string         // the first one is dialed next
 	conn      *grpc.ClientConn // nil if the next request must dial
-	closers   list.List        // of func() error
+	// The closers, of type func() error. Readers are workers and subscriptions.
+	readers, producers list.List
 }
 
 // dial replaces the TCP dialer in tests.
@@ -95,11 +96,13 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close stops the client's workers, closes its producers and subscriptions, and returns their
-// errors. It waits for running handlers, so a handler must not call it.
-func (c *Client) Close() error { return c.close() }
+// Close stops the client's workers and subscriptions, then flushes its producers, and returns their
+// errors. A subscription's loop gets five seconds to finish its current message. Close waits for
+// running handlers without a limit, so a handler must not call it.
+func (c *Client) Close() error { return errors.Join(c.close(), c.closeAll()) }
 
-// Shutdown is like [Client.Close], but when ctx ends, it cancels all requests and handlers.
+// Shutdown is like [Client.Close], but when ctx ends, it cancels all requests and handlers, and
+// returns without waiting for the handlers.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer context.AfterFunc(ctx, c.disconnect)()
 	return c.Close()
@@ -109,28 +112,35 @@ func (c *Client) closeAll() (err error) {
 	defer c.disconnect()
 	for {
 		c.mu.Lock()
-		next := c.closers.Front()
+		results, n := make(chan error), 0
+		// Readers close first: otherwise they would acknowledge records whose outputs are refused.
+		for entry := cmp.Or(c.readers.Front(), c.producers.Front()); entry != nil; entry = entry.Next() {
+			go func() { results <- entry.Value.(func() error)() }()
+			n++
+		}
 		c.mu.Unlock()
-		if next == nil {
+		if n == 0 {
 			return err
 		}
-		err = errors.Join(err, next.Value.(func() error)())
+		for range n {
+			err = errors.Join(err, <-results)
+		}
 	}
 }
 
-// track inserts a closer into the list. The result runs it once, and removes it.
-func (c *Client) track(insert func(any) *list.Element, closer func() error) func() error {
+// track inserts a closer into a list. The result runs it once, and removes it.
+func (c *Client) track(closers *list.List, closer func() error) func() error {
 	var entry *list.Element
 	once := sync.OnceValue(func() error {
 		err := closer()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.closers.Remove(entry)
+		closers.Remove(entry)
 		return err
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entry = insert(once)
+	entry = closers.PushBack(once)
 	return once
 }
 

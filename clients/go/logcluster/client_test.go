@@ -1,8 +1,10 @@
 package logcluster_test
 
 import (
+	"context"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"logcluster.example/clients/go/logcluster"
@@ -82,5 +84,50 @@ func TestClient(t *testing.T) {
 		b.is(errorOf(p.Send(ctx, record{}).Wait(ctx)), logcluster.ErrClosed)
 		b.is(b.client.Transact(ctx), logcluster.ErrClosed)
 		b.is(errorOf(logcluster.NewProducer(ctx, b.client, "t", text)), logcluster.ErrClosed)
+	})
+
+	scenario(t, "lets a loop finish its message before an older producer closes", func(b *broker) {
+		p := b.producer()
+		s, f := b.subscribe("0", "1")
+		var closed <-chan error
+		for range s.Messages(ctx) {
+			closed = start(b.client.Close)
+			p.Send(ctx, keyed("a"))
+			b.expectSend("first", false, "a").reply(stored(0))
+		}
+		synctest.Wait()
+		b.equal([]any{f.acknowledged.Load(), f.left.Load()}, []any{int64(0), true})
+		f.end(nil)
+		b.is(<-closed, nil)
+	})
+
+	scenario(t, "gives up the message of a loop that waits for Close", func(b *broker) {
+		s, f := b.subscribe("0")
+		for range s.Messages(ctx) {
+			b.is(b.client.Close(), nil)
+			b.equal(must(s.Transact(ctx)), false)
+		}
+		b.equal(f.acknowledged.Load(), int64(-1))
+	})
+
+	scenario(t, "spends one timeout on closing all subscriptions", func(b *broker) {
+		for range 3 {
+			s, _ := b.subscribe("0")
+			must(s.Next(ctx, 1))
+			s.Ack()
+		}
+		began := time.Now()
+		b.is(b.client.Close(), logcluster.ErrRequestTimedOut)
+		b.equal(time.Since(began), 2*time.Minute)
+	})
+
+	scenario(t, "ends a shutdown in time although a handler still runs", func(b *broker) {
+		w, began := b.work(1), time.Now()
+		w.jobs[0].rest <- func() error { time.Sleep(time.Minute); return nil }
+		limit, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		b.is(b.client.Shutdown(limit), logcluster.ErrClosed)
+		b.equal(time.Since(began), time.Second)
+		b.is(<-w.result, logcluster.ErrClosed)
 	})
 }

@@ -124,7 +124,8 @@ func (j *Job[T]) run(codec Codec[T], handler Handler[T], unsettled func(*Error))
 			warn("logcluster: job failed", err)
 		}
 		outcome := j.decide(func() error {
-			if err = cmp.Or(err, j.failure); err != nil {
+			// A handler that returns after its cancellation may not have done its work.
+			if err = cmp.Or(err, j.failure, context.Cause(j.ctx)); err != nil {
 				return j.settle(j.client.ctx, action, nil, fmt.Sprint(err))
 			}
 			return j.settle(j.client.ctx, pb.SettleAction_SETTLE_ACTION_ACKNOWLEDGE, nil, "")

@@ -3,6 +3,7 @@ package logcluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,6 +15,7 @@ const (
 	firstRequestBytes = 3 << 20
 	maxRequestRecords = 10_000
 	recordOverhead    = 256 // the memory of a buffered record besides its data
+	headerOverhead    = 96
 )
 
 // A Producer writes to one topic. It is safe for concurrent use. Records that are sent while a
@@ -61,15 +63,19 @@ func (r *Result) Wait(ctx context.Context) (Position, error) {
 
 func (r *Result) done() bool { return r.record == nil }
 
+func (r *Result) memory() int {
+	return r.size + recordOverhead + headerOverhead*len(r.record.Headers)
+}
+
 // NewProducer opens a producer for an existing topic. The context applies only to this call.
 func NewProducer[T any](ctx context.Context, client *Client, topic string, codec Codec[T]) (*Producer[T], error) {
 	p := &Producer[T]{client: client, topic: topic, codec: codec}
 	if err := p.open(ctx); err != nil {
 		return nil, err
 	}
-	p.close = client.track(client.closers.PushBack, func() error {
+	p.close = client.track(&client.producers, func() error {
 		p.mu.update(func() { p.closed = true })
-		return p.Flush(context.Background())
+		return p.flush()
 	})
 	return p, nil
 }
@@ -89,11 +95,14 @@ func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 		err = refusal(ErrClosed, "the producer is closed")
 	}
 	if err != nil {
+		if p.closed && p.failed == p.reported {
+			p.client.track(&p.client.producers, p.flush) // for a later Client.Close
+		}
 		p.noteFailure(err)
 		return &Result{mu: &p.mu, err: err}
 	}
 	result := &Result{mu: &p.mu, record: encoded, size: size}
-	p.buffered += size + recordOverhead
+	p.buffered += result.memory()
 	if p.queue = append(p.queue, result); len(p.queue) == 1 {
 		go p.drain(p.queue)
 	}
@@ -118,7 +127,9 @@ func (p *Producer[T]) Flush(ctx context.Context) error {
 }
 
 // Close refuses further records, and flushes. To limit the wait, use [Client.Shutdown].
-func (p *Producer[T]) Close() error { return p.close() }
+func (p *Producer[T]) Close() error { return errors.Join(p.close(), p.flush()) }
+
+func (p *Producer[T]) flush() error { return p.Flush(context.Background()) }
 
 func (p *Producer[T]) noteFailure(err error) {
 	if e, ok := err.(*Error); p.failed == p.reported || ok && !e.Definite {
@@ -153,8 +164,8 @@ func (p *Producer[T]) drain(waiting []*Result) {
 				if i == n {
 					err = unsent
 				}
+				p.buffered -= result.memory()
 				result.record, result.err = nil, cmp.Or(err, result.err)
-				p.buffered -= result.size + recordOverhead
 				if result.err != nil {
 					p.noteFailure(result.err)
 				}

@@ -122,4 +122,21 @@ func TestProducer(t *testing.T) {
 			b.Errorf("%v allocations per record", n)
 		}
 	})
+
+	scenario(t, "reports a send after Close at the next Close", func(b *broker) {
+		p := b.producer()
+		for _, closer := range []func() error{p.Close, b.client.Close} {
+			b.is(closer(), nil)
+			p.Send(ctx, record{})
+			b.is(closer(), logcluster.ErrClosed)
+		}
+	})
+
+	scenario(t, "counts the memory of headers", func(b *broker) {
+		p, r := b.producer(), record{Headers: make([]logcluster.Header, 1_000)}
+		for range 400 {
+			p.Send(cancelled(), r)
+		}
+		b.equal(len(start(func() *logcluster.Result { return p.Send(ctx, r) })), 0)
+	})
 }

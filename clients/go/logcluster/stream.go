@@ -18,6 +18,9 @@ import (
 
 const tick, keepaliveInterval = 100 * time.Millisecond, time.Second
 
+// loopGrace limits how long Client.Close waits for a loop, which may itself be the caller.
+const loopGrace = 5 * time.Second
+
 // stream runs one Subscribe call. It returns nil if the broker has confirmed that the subscriber left.
 func (s *Subscription[T]) stream(op *operation) error {
 	var tasks sync.WaitGroup
@@ -111,6 +114,10 @@ func (s *Subscription[T]) leave(stop context.CancelFunc) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closing = true
+	s.mu.broadcast()
+	grace, cancel := context.WithTimeout(s.client.ctx, loopGrace)
+	defer cancel()
+	_ = s.mu.await(grace, func() bool { return !s.looping })
 	s.mu.until(func() bool { return !s.transacting })
 	s.buffer, s.current = nil, nil
 	s.sendSoon()

@@ -61,6 +61,7 @@ type Subscription[T any] struct {
 	buffer, current   []delivery // before and after the application has taken them
 	withheld          bool       // the next read repeats the current deliveries instead of acknowledging them
 	transacting       bool
+	looping           bool // closing waits for a loop to end
 	latest, unsent    map[topicPartition]*pb.Acknowledgement
 	unsentRecords     int
 	mustCommit        bool // a member of a group has acknowledged something
@@ -107,7 +108,7 @@ func Subscribe[T any](ctx context.Context, c *Client, codec Codec[T], cfg Subscr
 		stop()
 		return nil, cmp.Or(err, s.err)
 	}
-	s.close = c.track(c.closers.PushBack, func() error { return s.leave(stop) })
+	s.close = c.track(&c.readers, func() error { return s.leave(stop) })
 	return s, nil
 }
 
@@ -136,7 +137,8 @@ func (s *Subscription[T]) Batches(ctx context.Context, limit int) iter.Seq2[[]Me
 			return
 		}
 		defer s.reading.Store(false)
-		defer s.mu.update(func() { s.withheld = true }) // after a break or a panic
+		s.mu.update(func() { s.looping = true })
+		defer s.mu.update(func() { s.looping, s.withheld = false, true }) // after a break or a panic
 		for more := true; more; {
 			batch, err := s.next(ctx, limit)
 			if err != nil && (err == errSubscriptionClosed || err == ctx.Err()) || !yield(batch, err) {
@@ -169,7 +171,7 @@ func (s *Subscription[T]) Ack() { s.mu.update(s.acknowledge) }
 func (s *Subscription[T]) Transact(ctx context.Context, outputs ...Output) (committed bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing {
+	if s.closing && s.current == nil {
 		return false, nil // Close has given up the input
 	} else if s.current == nil || s.transacting {
 		return false, errSettled
@@ -189,7 +191,10 @@ func (s *Subscription[T]) Transact(ctx context.Context, outputs ...Output) (comm
 
 // Close commits the acknowledged messages and leaves the group. If it fails, some of them may be
 // delivered again. To limit the wait, use [Client.Shutdown].
-func (s *Subscription[T]) Close() error { return s.close() }
+func (s *Subscription[T]) Close() error {
+	s.mu.update(func() { s.looping = false }) // the caller may be the loop
+	return s.close()
+}
 
 func (s *Subscription[T]) next(ctx context.Context, limit int) (batch []Message[T], err error) {
 	s.mu.Lock()

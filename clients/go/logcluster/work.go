@@ -38,7 +38,8 @@ type Handler[T any] func(context.Context, *Job[T]) error
 //
 // A job is acknowledged if its handler returns nil, and retried after an error or a panic. An
 // undecodable job is rejected. The handler's context has the values of ctx, but is cancelled only
-// by [Client.Shutdown], or with the cause [ErrLeaseExpired] if the lease is lost.
+// by [Client.Shutdown], or with the cause [ErrLeaseExpired] if the lease is lost. After that,
+// returning nil does not acknowledge the job.
 func Work[T any](ctx context.Context, client *Client, codec Codec[T], config WorkConfig, handler Handler[T]) error {
 	var mu monitor
 	var failure error
@@ -48,13 +49,17 @@ func Work[T any](ctx context.Context, client *Client, codec Codec[T], config Wor
 		mu.update(func() { failure = cmp.Or(failure, err) })
 		stop()
 	}
-	running.Add(1)
-	// Workers close first, because their handlers may use producers.
-	closeWorker := client.track(client.closers.PushFront, func() error {
+	finished := make(chan struct{})
+	defer client.track(&client.readers, func() error {
 		stop()
-		running.Wait()
-		return failure
-	})
+		select {
+		case <-finished:
+			return failure
+		case <-client.ctx.Done():
+			return refusal(ErrClosed, "the worker for %s has not finished", config.Topic).withDefinite(false)
+		}
+	})()
+	defer close(finished)
 	for ctx.Err() == nil {
 		request, response := &pb.ReceiveRequest{
 			Group: config.Group, Topic: config.Topic, AttemptId: rand.Text(),
@@ -85,6 +90,6 @@ func Work[T any](ctx context.Context, client *Client, codec Codec[T], config Wor
 			})
 		}
 	}
-	running.Done()
-	return closeWorker()
+	running.Wait()
+	return failure
 }

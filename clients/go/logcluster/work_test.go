@@ -148,4 +148,11 @@ func TestWork(t *testing.T) {
 		b.expectSettle("1 ACKNOWLEDGE 0")
 		b.is(<-w.result, logcluster.ErrRequestTimedOut)
 	})
+
+	scenario(t, "does not acknowledge a job that is abandoned with its lease", func(b *broker) {
+		j := b.work(1).jobs[0]
+		j.rest <- func() error { <-j.ctx.Done(); return nil }
+		b.settle("0 EXTEND 3000", pb.ReceiptOutcome_RECEIPT_OUTCOME_EXPIRED)
+		b.settle("0 RETRY 0", done)
+	})
 }

@@ -12,6 +12,13 @@ export function handled<T>(promise: Promise<T>): Promise<T> {
 export const onAbort = (signal: AbortSignal | undefined, listener: () => void) =>
   signal && addAbortListener(signal, listener);
 
+/** Waits for the promise until the signal aborts. */
+export async function abortable(promise: Promise<unknown>, signal: AbortSignal | undefined): Promise<void> {
+  let abort = ignore;
+  using _ = onAbort(signal, () => abort());
+  await Promise.race([promise, new Promise((_, reject) => (abort = () => reject(signal?.reason)))]);
+}
+
 /** A condition variable. */
 export class Condition {
   readonly #events = new EventEmitter().setMaxListeners(0);

@@ -3,7 +3,7 @@ import { AuthenticationServiceService as Authentication } from "../build/logclus
 import { ignore } from "./async.js";
 import type { Codec } from "./codecs.js";
 import { ATTEMPT_MS, type ClientOptions, Connection } from "./connection.js";
-import { failure } from "./errors.js";
+import { checkOptions, failure } from "./errors.js";
 import { Producer } from "./producer.js";
 import { type SubscribeOptions, Subscription } from "./subscription.js";
 import { type Output, transact } from "./transactions.js";
@@ -58,6 +58,7 @@ export class Client implements AsyncDisposable {
    */
   async work<T>(topic: string, codec: Codec<T>, options: WorkOptions, handler: Handler<T>): Promise<void> {
     this.#connection.checkOpen();
+    checkOptions(options, ["group", "concurrency", "leaseMs", "signal"]);
     return work(this.#connection, { ...options, topic, codec, handler });
   }
 
@@ -68,7 +69,8 @@ export class Client implements AsyncDisposable {
 
   /**
    * Stops the workers, commits the subscriptions, flushes the producers, and disconnects. Rejects if a commit
-   * or a send has failed. A handler must not await this, because it would wait for itself.
+   * or a send has failed. A subscription's loop gets five seconds to finish its current record. A job's handler
+   * must not await this, because it would wait for itself.
    */
   readonly close = (): Promise<void> => this.#closing?.catch(ignore) ?? (this.#closing = this.#close());
   readonly [Symbol.asyncDispose] = this.close;

@@ -1,3 +1,5 @@
+import { isUint8Array } from "node:util/types";
+
 /** Converts the values of a topic to and from bytes. */
 export interface Codec<T> {
   /** Returns `null` for a tombstone. */
@@ -9,11 +11,17 @@ export interface Codec<T> {
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+/** Copies text or bytes. `Buffer.from` alone would turn an array of strings into zeros. */
+export function toBuffer(data: string | Uint8Array): Buffer {
+  if (typeof data === "string" || isUint8Array(data)) return Buffer.from(data);
+  throw new TypeError(`expected a string or Uint8Array, not ${Array.isArray(data) ? "an array" : typeof data}`);
+}
+
 /** Unchanged bytes. */
 export const bytes: Codec<Uint8Array> = { encode: (value) => value, decode: (data) => data };
 
 /** UTF-8 text. Malformed text is undecodable. */
-export const string: Codec<string> = { encode: (value) => Buffer.from(value), decode: (data) => utf8.decode(data) };
+export const string: Codec<string> = { encode: toBuffer, decode: (data) => utf8.decode(data) };
 
 /**
  * JSON. `json<Order>()` trusts the writers of the topic.

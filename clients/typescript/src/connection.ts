@@ -4,10 +4,11 @@ import { createSecureContext, type SecureContextOptions } from "node:tls";
 import { credentials, Metadata, type MethodDefinition } from "@grpc/grpc-js";
 import { ignore, onAbort } from "./async.js";
 import { Channel } from "./channel.js";
-import { describe, failure, integer, shouldRetry, toError } from "./errors.js";
+import { checkOptions, describe, failure, integer, shouldRetry, toError } from "./errors.js";
 
 export const ATTEMPT_MS = 5_000;
 export const WARNING_INTERVAL_MS = 30_000;
+const OPTIONS = ["tls", "user", "password", "token", "clientId", "timeoutMs", "transactionalIdPrefix", "onWarning"];
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\]):\d+$/i;
 
 /** `signal` cancels `connect`, and has no effect afterwards. */
@@ -50,6 +51,7 @@ export class Connection {
     addresses: string[],
     readonly options: ClientOptions,
   ) {
+    checkOptions(options, [...OPTIONS, "signal"]);
     const { tls, user, token, clientId, timeoutMs = 120_000 } = options;
     if ((token || user) && !tls && !addresses.every((address) => LOOPBACK.test(address))) {
       throw failure("InvalidConfig", "credentials require `tls`, except on a loopback address");

@@ -54,6 +54,12 @@ export const describe = (thrown: unknown) => (thrown instanceof Error ? String(t
 /** The broker has already waited for a missing topic. */
 export const shouldRetry = (error: LogClusterError) => error.retriable && !error.name.startsWith("UnknownTopic");
 
+/** JavaScript would silently ignore an option such as `groupId`. */
+export function checkOptions(options: object, known: string[]): void {
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown) throw failure("InvalidConfig", `unknown option "${unknown}"; the options are ${known.join(", ")}`);
+}
+
 export function integer(name: string, value: number, min = 0, max = 2 ** 31 - 1): number {
   if (Number.isInteger(value) && value >= min && value <= max) return value;
   throw failure("InvalidConfig", `${name} must be an integer from ${min} to ${max}, not ${value}`);

@@ -13,6 +13,9 @@ export type SendOptions = RecordOptions & { delayMs?: number | undefined };
 export type SendResult = { partition: number; offset: bigint };
 type Queued = { record: OutgoingRecord; at: number; resolve(result: SendResult): void; reject(error: Error): void };
 
+/** The objects and promises of a queued record can be much larger than its data. */
+const memoryOf = (record: OutgoingRecord) => sizeOf(record) + 768 + 192 * record.headers.length;
+
 /** Writes to one topic. Retries neither duplicate nor reorder records. Closing the client flushes it. */
 export class Producer<T> {
   readonly topic: string;
@@ -54,7 +57,7 @@ export class Producer<T> {
     try {
       const record = encode(this.#codec, value, options);
       if (sizeOf(record) > 8 * MiB) throw failure("MessageTooLarge", "the record is larger than 8 MiB");
-      this.#queuedBytes += sizeOf(record);
+      this.#queuedBytes += memoryOf(record);
       // Sends in the same turn of the event loop share a call.
       if (this.#queue.length === 0) setImmediate(() => this.#drain());
       const at = performance.now();
@@ -64,7 +67,7 @@ export class Producer<T> {
     }
   }
 
-  /** Back-pressure: resolves when less than 32 MiB are unconfirmed. */
+  /** Back-pressure: resolves when the unconfirmed records use less than about 32 MiB of memory. */
   ready({ signal }: Abortable = {}): Promise<void> {
     return this.#progress.until(() => this.#queuedBytes < 32 * MiB, signal);
   }
@@ -90,7 +93,7 @@ export class Producer<T> {
         const result = results[index]!;
         if (result instanceof Error) reject(this.#report(result));
         else resolve(result);
-        this.#queuedBytes -= sizeOf(record);
+        this.#queuedBytes -= memoryOf(record);
       }
       this.#completed += results.length;
       this.#progress.notify();

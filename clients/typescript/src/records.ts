@@ -1,7 +1,7 @@
 import type { OutgoingRecord } from "../build/logcluster/v1/messaging.js";
 import type { Record as StoredRecord } from "../build/logcluster/v1/record.js";
-import type { Codec } from "./codecs.js";
-import { describe, failure, int64, integer } from "./errors.js";
+import { type Codec, toBuffer } from "./codecs.js";
+import { checkOptions, describe, failure, int64, integer } from "./errors.js";
 
 export const MiB = 2 ** 20;
 
@@ -35,8 +35,10 @@ export interface Message<T> {
 /** Validates and copies all fields, so that a record can neither fail a shared call nor change in a retry. */
 export function encode<T>(codec: Codec<T>, value: T, options: RecordOptions & { delayMs?: number }): OutgoingRecord {
   try {
+    checkOptions(options, ["key", "headers", "timestamp", "partition", "delayMs"]);
     const { key = null, headers = [], timestamp, partition, delayMs = 0 } = options;
     const pairs = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
+    if (!pairs.every(Array.isArray)) throw new TypeError("headers must be an object, or name-value pairs");
     integer("the number of headers", pairs.length, 0, 1_000);
     return {
       key: copy(key),
@@ -74,4 +76,4 @@ export function sizeOf({ key, value, headers }: OutgoingRecord | StoredRecord): 
   return size;
 }
 
-const copy = (data: Data) => (data === null ? undefined : Buffer.from(data));
+const copy = (data: Data) => (data === null ? undefined : toBuffer(data));

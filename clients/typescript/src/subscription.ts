@@ -1,14 +1,17 @@
 import { randomUUID } from "node:crypto";
 import type { Abortable } from "node:events";
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import type * as wire from "../build/logcluster/v1/messaging.js";
-import { ignore, onAbort } from "./async.js";
+import { abortable, ignore, onAbort } from "./async.js";
 import type { Codec } from "./codecs.js";
 import type { Attempt, Connection } from "./connection.js";
-import { describe, failure, int64, integer, shouldRetry, toError } from "./errors.js";
+import { checkOptions, describe, failure, int64, integer, shouldRetry, toError } from "./errors.js";
 import { decode, type Message } from "./records.js";
 import { STABLE_RESPONSES, Stream, TICK_MS } from "./stream.js";
 import { type Output, transact } from "./transactions.js";
+
+/** How long closing the client waits for a loop, which may itself be waiting for that. */
+const LOOP_GRACE_MS = 5_000;
 
 /** `signal` ends the iteration without an error, after the current record. */
 export interface SubscribeOptions extends Abortable {
@@ -40,12 +43,18 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   #withheld = false;
   /** The transaction of the current records, unless it has certainly failed. */
   #transaction: Promise<unknown> | undefined;
+  /** Outlives a cancelled `receive`, so that short waits do not reset the backoff and the warnings. */
+  #reopening: Promise<unknown> | undefined;
+  /** Aborts when the latest loop has ended. */
+  #loop: AbortController | undefined;
   #reading = false;
   #hasAcknowledged = false;
   #closing: Promise<void> | undefined;
 
   /** @internal */
   constructor(connection: Connection, topics: string[], codec: Codec<T>, options: SubscribeOptions) {
+    checkOptions(options, ["group", "start", "partitions", "maxUnacknowledged", "signal"]);
+    if (!codec?.decode) throw failure("InvalidConfig", "a codec is required");
     const { group, start = "earliest", partitions = [], maxUnacknowledged = 2_000, signal } = options;
     this.#connection = connection;
     this.#codec = codec;
@@ -58,9 +67,10 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
     };
     if (start === "latest") this.#options.latest = true;
     else if (start instanceof Date) this.#options.timestampMs = int64("start", start);
-    else if (start !== "earliest") this.#options.offset = int64("start", start);
+    else if (typeof start === "bigint") this.#options.offset = int64("start", start);
+    else if (start !== "earliest") throw failure("InvalidConfig", 'start is "earliest", "latest", a Date or a bigint');
     this.#stopListener = onAbort(signal, () => this.#stop.abort(signal?.reason));
-    connection.closers.add(this.close);
+    connection.closers.add(this.#closeAfterLoop);
   }
 
   /** @internal */
@@ -75,6 +85,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
 
   /** Iterates over the results of {@link receive}. If that fails, the subscription stays open for another loop. */
   async *batches(maxRecords?: number): AsyncGenerator<Message<T>[], void> {
+    const loop = (this.#loop = new AbortController());
     let hasFailed = false;
     try {
       for (let batch; (batch = await this.receive(maxRecords));) yield batch;
@@ -82,6 +93,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
       hasFailed = true;
       throw error;
     } finally {
+      loop.abort();
       if (!hasFailed) await this.close();
     }
   }
@@ -89,27 +101,37 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   /**
    * Acknowledges the current batch, and returns the next one, or `undefined` at the end. A batch is never
    * empty, can span partitions, and does not wait to fill up.
+   *
+   * Limit the wait with `signal`, which leaves the subscription open. A call that is merely abandoned, as by
+   * `Promise.race`, still takes a batch, which the next call acknowledges.
    */
-  async receive(maxRecords = 500): Promise<Message<T>[] | undefined> {
+  async receive(maxRecords = 500, { signal: cancel }: Abortable = {}): Promise<Message<T>[] | undefined> {
     integer("maxRecords", maxRecords, 1);
     if (this.#reading) throw failure("InvalidRequest", "a subscription can have only one reader at a time");
     this.#reading = true;
     const { signal } = this.#stop;
     const hasRecords = () => this.#stream.buffer.length > 0;
     try {
-      await this.#transaction;
+      await (this.#transaction && abortable(this.#transaction, cancel));
       if (this.#closing) return undefined;
-      if (this.#withheld) this.#stream.end();
-      else this.ack();
+      if (this.#withheld) {
+        this.#stream.end();
+        this.#stream.current = [];
+      }
+      this.ack();
       // Awaiting buffered records does not run the event loop, which keepalives and recalls need.
       if (performance.now() - this.#stream.tickedAt > 2 * TICK_MS) await setImmediate();
-      while (!hasRecords() && !signal.aborted) {
+      while ((this.#reopening || !hasRecords()) && !signal.aborted && !cancel?.aborted) {
         if (this.#stream.error && !shouldRetry(this.#stream.error)) throw this.#stream.error;
         // A stream that fails again at once stays in the retry loop, for its backoff and warnings.
+        const isStable = () => hasRecords() || this.#stream.responses >= STABLE_RESPONSES;
         if (this.#stream.ended)
-          await this.#open(() => hasRecords() || this.#stream.responses >= STABLE_RESPONSES, Infinity);
-        await this.#stream.until(() => hasRecords() || this.#stream.ended, signal);
+          this.#reopening ??= this.#open(isStable, Infinity).finally(() => (this.#reopening = undefined));
+        if (this.#reopening) await abortable(this.#reopening, cancel);
+        using _ = onAbort(cancel, this.#stream.notify);
+        await this.#stream.until(() => hasRecords() || this.#stream.ended || !!cancel?.aborted, signal);
       }
+      cancel?.throwIfAborted();
       return signal.aborted ? undefined : this.#take(maxRecords);
     } catch (error) {
       if (!signal.aborted) throw error;
@@ -120,10 +142,10 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
 
   /**
    * Acknowledges the current record or batch now, for example before `break`. This also skips a record
-   * that is undecodable, or whose transaction has failed.
+   * that is undecodable, or whose transaction has failed. After closing, it has no effect.
    */
   ack(): void {
-    if (this.#closing) throw failure("ShuttingDown", "the subscription is closed");
+    if (this.#closing) return;
     this.#hasAcknowledged ||= this.#stream.current.length > 0;
     this.#withheld = false;
     this.#stream.acknowledge();
@@ -136,7 +158,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
    * is delivered again.
    */
   async transact(outputs: Output[], options?: Abortable): Promise<boolean> {
-    if (this.#closing) throw failure("ShuttingDown", "the subscription is closed");
+    if (this.#closing) return false;
     const acknowledgements = this.#stream.current.map(({ position }) => position);
     if (acknowledgements.length === 0 || this.#transaction) {
       throw failure("InvalidRequest", "there is no current record, or it already has a transaction");
@@ -159,6 +181,12 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   /** Commits the acknowledged records, and leaves the group. Rejects if the commit is not confirmed. */
   readonly close = (): Promise<void> => this.#closing?.catch(ignore) ?? (this.#closing = this.#close());
   readonly [Symbol.asyncDispose] = this.close;
+
+  readonly #closeAfterLoop = async (): Promise<void> => {
+    this.#stop.abort(failure("ShuttingDown", "the client is closed"));
+    if (this.#loop && !this.#closing) await sleep(LOOP_GRACE_MS, null, { signal: this.#loop.signal }).catch(ignore);
+    await (this.#closing ??= this.#close());
+  };
 
   #take(maxRecords: number): Message<T>[] {
     const { buffer } = this.#stream;
@@ -201,7 +229,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
       if (this.#hasAcknowledged) throw toError(error, { message, definite: false });
     } finally {
       this.#stream?.end();
-      this.#connection.closers.delete(this.close);
+      this.#connection.closers.delete(this.#closeAfterLoop);
     }
   }
 }

@@ -53,6 +53,11 @@ describe("a client", SUITE, () => {
       () => connect(unrecognizedLoopback, { user: "a", password: "b" }),
       () => connect(unrecognizedLoopback, { token: () => "a" }),
       () => connect(""),
+      () => connect(address, { ssl: true } as never),
+      () => client.subscribe("t", string, { groupId: "g" } as never),
+      () => client.subscribe("t", string, { start: Date.now() as never }),
+      () => client.subscribe("t", GROUP as never),
+      () => client.work("t", string, { ...GROUP, lease: 1 } as never, () => {}),
       () => client.subscribe("t", string, { partitions: [2 ** 32] }),
       () => client.work("t", string, { ...GROUP, concurrency: 0 }, () => {}),
       // @ts-expect-error: `json` is not called.
@@ -125,6 +130,26 @@ describe("a producer", SUITE, () => {
     producer.send(undefined);
     await assert.rejects(broker.client.close(), { name: "InvalidRecord" });
     assert.deepEqual(broker.sent, [["1"]]);
+  });
+
+  it("refuses what it would change or ignore", async () => {
+    await using broker = await FakeBroker.start();
+    const producer = broker.client.producer("t", string);
+    for (const options of [{ key: ["a"] }, { headers: { a: ["b"] } }, { headers: ["ab"] }, { delay: 1 }, "key"]) {
+      producer.send("a", options as never);
+    }
+    producer.send(["a"] as never);
+    await assert.rejects(producer.flush(), { name: "InvalidRecord" });
+    assert.deepEqual(broker.sent, []);
+  });
+
+  it("counts the memory of empty records and headers", async () => {
+    await using broker = await FakeBroker.start();
+    broker.open.usual = () => Promise.reject(refusal("DiskFull"));
+    const producer = broker.client.producer("t", string);
+    for (let i = 0; i < 25_000; i++) producer.send("", { headers: { a: "", b: "", c: "" } });
+    await assert.rejects(producer.ready({ signal: AbortSignal.abort() }), { name: "AbortError" });
+    await assert.rejects(producer.flush());
   });
 
   it("is not ready while 32 MiB are unconfirmed", async () => {
@@ -232,6 +257,43 @@ describe("a subscription", SUITE, () => {
     await using broker = await FakeBroker.start();
     await broker.client.subscribe("t", string, { group: null as never });
     assert.equal(broker.stream.requests[0]!.options!.group, "");
+  });
+
+  for (const state of ["idle", "reconnecting"]) {
+    it(`takes nothing for a receive that is cancelled while ${state}`, async () => {
+      await using broker = await FakeBroker.start();
+      broker.log = [];
+      const subscription = await broker.client.subscribe("t", string, GROUP);
+      if (state === "reconnecting") broker.stream.fail(RESET);
+      do await assert.rejects(subscription.receive(1, { signal: AbortSignal.timeout(20) }), { name: "TimeoutError" });
+      while (state === "reconnecting" && broker.streams.length < 2);
+      broker.stream.write({ partitions: [{ topic: "t", records: [{ value: Buffer.from("a") }] }] });
+      assert.equal((await subscription.receive())?.[0]?.value, "a");
+    });
+  }
+
+  it("finishes the current record of a loop while the client closes", async () => {
+    await using broker = await FakeBroker.start();
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    for await (const { value } of subscription) {
+      void broker.client.close();
+      await sleep(10);
+      void broker.client.producer("u", string).send(value);
+      assert.ok(await subscription.transact([]));
+    }
+    await broker.client.close();
+    assert.deepEqual([broker.sent, broker.stream.acknowledged], [[["0"]], 0n]);
+  });
+
+  it("gives up the record of a loop that waits for the client to close", async () => {
+    await using broker = await FakeBroker.start();
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    for await (const _ of subscription) {
+      await broker.client.close();
+      assert.equal(await subscription.transact([]), false);
+      subscription.ack();
+    }
+    assert.equal(broker.stream.acknowledged, undefined);
   });
 
   it("refuses a second reader", async () => {
