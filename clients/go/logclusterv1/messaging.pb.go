@@ -628,7 +628,7 @@ type SubscribeOptions struct {
 	Topics []string               `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
 	// If empty, the stream reads all partitions and commits nothing.
 	Group string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
-	// A UUID that the client generates once, and repeats when it reconnects. The new stream then
+	// A random ID that the client generates once, and repeats when it reconnects. The new stream then
 	// takes over the partitions of the broken one.
 	SubscriberId string `protobuf:"bytes,3,opt,name=subscriber_id,json=subscriberId,proto3" json:"subscriber_id,omitempty"`
 	// Where a partition starts if it has no committed offset. The default is its first record.
@@ -986,7 +986,7 @@ type ReceiveRequest struct {
 	LeaseMs int32 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	// At most 60,000.
 	MaxWaitMs int32 `protobuf:"varint,5,opt,name=max_wait_ms,json=maxWaitMs,proto3" json:"max_wait_ms,omitempty"`
-	// A new UUID for each call, repeated in its retries.
+	// A new random ID for each call, repeated in its retries.
 	AttemptId string `protobuf:"bytes,6,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	// Must be set if this `attempt_id` has been sent before.
 	IsRetry       bool `protobuf:"varint,7,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`

@@ -161,7 +161,10 @@ class _Stream:
             await self._clock.sleep_ms(TAKEOVER_MS)
             with suppress(LogClusterError):
                 await self._progress.commit()
-            await self._member.leave()
+            # A client reconnects only after its current record, so a busy one gets the whole session timeout.
+            is_busy = any(track.unacknowledged for track in self._session.window.tracks.values())
+            if not is_busy or self._silent_ms > SILENCE_MS:
+                await self._member.leave()
         else:
             # The client waits for the status, and gets no keepalives any more.
             timer = asyncio.get_running_loop().call_later(LAST_COMMIT_WAIT_MS / 1000, self._session.finish)

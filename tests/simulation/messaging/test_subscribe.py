@@ -232,12 +232,28 @@ async def test_a_reconnection_during_a_recall_commits_the_partition_that_moves(s
 
 
 @with_scene()
+async def test_a_broken_stream_keeps_its_partitions_longer_if_its_client_may_be_processing_a_record(scene):
+    await scene.write(2)
+    call = await scene.raw(group="g", subscriber_id="s")
+    sent = await received(call)
+    other = await scene.subscribe(group="g")
+    call.cancel()
+    assert not await drain(other, timeout_ms=6_000)
+    call = await scene.raw(*sent, group="g", subscriber_id="s")
+    assert not await received(call)
+    call.cancel()
+    await scene.sleep_ms(200)
+    await scene.write(1)
+    assert await drain(other, timeout_ms=TAKEOVER_MS + 1_000) == [(0, 2)]
+
+
+@with_scene()
 async def test_presented_acknowledgements_outlast_the_member_but_not_a_reset_or_the_topic(scene):
     async def resume(*presented):
         call = await scene.raw(*presented, group="g", subscriber_id="s")
         found = await received(call)
         call.cancel()
-        await scene.sleep_ms(TAKEOVER_MS + 200)
+        await scene.sleep_ms(11_000)  # until the session has ended
         return found
 
     await scene.write(5)

@@ -6,7 +6,7 @@ Each new connection reaches a random broker, as it would through a load balancer
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, Final, NamedTuple, Self, cast
 
 import grpc
 
@@ -83,7 +83,7 @@ class MessagingClient:
         self.broker_id = self._rng.choice(self.brokers)
         endpoint = self._world.nodes[self.broker_id].lane_endpoint
         self._channel = LaneChannel(endpoint, clock=self.clock, network=self._network, identity=self._identity)
-        self.stub: Any = MessagingServiceStub(self._channel)
+        self.stub: Any = MessagingServiceStub(cast(grpc.aio.Channel, self._channel))
 
     def reconnect(self) -> None:
         """Break the connection, with all its calls, and choose a broker again."""

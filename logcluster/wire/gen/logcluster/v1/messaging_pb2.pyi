@@ -358,7 +358,7 @@ class SubscribeOptions(_message.Message):
     group: _builtins.str
     """If empty, the stream reads all partitions and commits nothing."""
     subscriber_id: _builtins.str
-    """A UUID that the client generates once, and repeats when it reconnects. The new stream then
+    """A random ID that the client generates once, and repeats when it reconnects. The new stream then
     takes over the partitions of the broken one.
     """
     latest: _builtins.bool
@@ -516,7 +516,7 @@ class ReceiveRequest(_message.Message):
     max_wait_ms: _builtins.int
     """At most 60,000."""
     attempt_id: _builtins.str
-    """A new UUID for each call, repeated in its retries."""
+    """A new random ID for each call, repeated in its retries."""
     is_retry: _builtins.bool
     """Must be set if this `attempt_id` has been sent before."""
     def __init__(
