@@ -1,5 +1,6 @@
 package logcluster.client;
 
+import static java.lang.System.Logger.Level.WARNING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
 import static logcluster.v1.AuthenticationServiceGrpc.getWhoAmIMethod;
@@ -10,15 +11,16 @@ import io.grpc.InsecureChannelCredentials;
 import io.grpc.TlsChannelCredentials;
 import java.net.URI;
 import java.time.Duration;
-import java.util.ArrayDeque;
 import java.util.Base64;
 import java.util.Deque;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import logcluster.v1.SubscribeOptions;
 import logcluster.v1.TransactRequest;
 import logcluster.v1.WhoAmIRequest;
@@ -30,8 +32,12 @@ import logcluster.v1.WhoAmIRequest;
 public final class Client implements AutoCloseable {
   static final System.Logger LOG = System.getLogger("logcluster.client");
   private static final Duration CONNECT = Duration.ofSeconds(5);
+  private static final int MAX_CHAINED_SENDS = 16;
 
-  /** What to close. Producers come last, because handlers and loops may use them until they end. */
+  /** The failures of closing that {@link #close} has not thrown yet. */
+  private final Deque<RuntimeException> failures = new ConcurrentLinkedDeque<>();
+
+  /** What to close. Each removes itself, even if closing fails. */
   final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
 
   final Deque<ByteString> transactionTokens = new ConcurrentLinkedDeque<>();
@@ -114,30 +120,69 @@ public final class Client implements AutoCloseable {
 
   /**
    * Closes this client's workers, subscriptions and producers, and then its connection. In a
-   * handler or a producer's callback, it returns without waiting.
+   * handler or a producer's callback, it returns without waiting, and leaves failures to the next
+   * call.
    *
    * @throws LogClusterException the first of their failures, with the others suppressed
    */
   @Override
   public void close() {
+    all(Worker.class).forEach(each -> each.stop());
     if (opened.contains(Threads.CALLER.get())) {
-      Threads.POOL.execute(this::close);
+      Threads.POOL.execute(() -> shutDown(e -> LOG.log(WARNING, "Cannot close cleanly", e)));
       return;
     }
-    var failures = new ArrayDeque<RuntimeException>();
-    for (var resource = opened.peek(); resource != null; resource = opened.peek()) {
-      try {
-        resource.close(); // Removes it from the list, even if it fails.
-      } catch (Exception e) {
-        failures.add(e instanceof RuntimeException error ? error : new CompletionException(e));
+    all(Subscription.class).forEach(each -> each.stop());
+    shutDown(
+        first -> {
+          failures.stream().skip(1).forEach(first::addSuppressed);
+          failures.clear();
+          throw first;
+        });
+  }
+
+  private void shutDown(Consumer<RuntimeException> onFailure) {
+    synchronized (failures) {
+      while (!opened.isEmpty()) {
+        // Handlers and loops may use producers until they end.
+        closeTogether(opened.stream().filter(resource -> !(resource instanceof Producer)));
+        all(Producer.class).forEach(each -> each.stop());
+        Threads.uninterrupted(this::awaitChainedSends);
+        closeTogether(all(Producer.class));
+      }
+      connection.close();
+      if (!failures.isEmpty()) {
+        onFailure.accept(failures.peek());
       }
     }
-    connection.close();
-    var first = failures.poll();
-    if (first != null) {
-      failures.forEach(first::addSuppressed);
-      throw first;
+  }
+
+  /** A callback may send to any producer, including one that was idle a moment ago. */
+  private void awaitChainedSends() {
+    var deadline = Threads.after(timeout);
+    for (int round = 0; round < MAX_CHAINED_SENDS; round++) {
+      if (deadline.isExpired() || !all(Producer.class).allMatch(each -> each.awaitSent())) {
+        return;
+      }
     }
+  }
+
+  private void closeTogether(Stream<? extends AutoCloseable> resources) {
+    var closing =
+        resources.map(each -> CompletableFuture.runAsync(() -> closeOne(each), Threads.POOL));
+    closing.toList().forEach(CompletableFuture::join);
+  }
+
+  private void closeOne(AutoCloseable resource) {
+    try {
+      resource.close();
+    } catch (Exception e) {
+      failures.add(e instanceof RuntimeException error ? error : new CompletionException(e));
+    }
+  }
+
+  private <R> Stream<R> all(Class<R> kind) {
+    return opened.stream().filter(kind::isInstance).map(kind::cast);
   }
 
   Retry retry() {

@@ -15,6 +15,8 @@ import static logcluster.v1.SettleAction.SETTLE_ACTION_RETRY;
 import io.grpc.Deadline;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import logcluster.v1.QueueReceipt;
 import logcluster.v1.ReceiptAction;
 import logcluster.v1.RecordLease;
@@ -28,6 +30,9 @@ import logcluster.v1.TransactRequest;
  * effect is durable, and throw {@code LeaseExpired} if the lease is lost.
  */
 public final class Job<T> {
+  /** In a handler's thread: the combined result of its sends. */
+  private static final ThreadLocal<CompletableFuture<?>> SENT = new ThreadLocal<>();
+
   private final Client client;
   private final String group;
   private final Message<T> message;
@@ -45,8 +50,6 @@ public final class Job<T> {
   /** Whether an outcome was attempted. If it has failed, returning must not acknowledge. */
   private boolean attempted;
 
-  private T value;
-
   Job(Client client, String group, Message<T> message, RecordLease lease, long leaseMs) {
     this.client = client;
     this.group = group;
@@ -59,7 +62,7 @@ public final class Job<T> {
 
   /** Returns the decoded value, or null for a tombstone. */
   public T value() {
-    return value;
+    return message.value();
   }
 
   /** Returns the record with its key, headers and position. */
@@ -107,21 +110,39 @@ public final class Job<T> {
     return settled;
   }
 
+  /** Makes the job that this thread is handling, if any, depend on a send. */
+  static void dependOn(CompletableFuture<?> send) {
+    if (SENT.get() != null) {
+      SENT.set(CompletableFuture.allOf(SENT.get(), send));
+    }
+  }
+
   void process(Worker.Handler<T> handler) {
     var thread = Thread.currentThread();
     Threads.POOL.execute(() -> keepLease(thread));
+    SENT.set(CompletableFuture.completedFuture(null));
     var onFailure = SETTLE_ACTION_REJECT;
     ReceiptAction.Builder failure = null;
     try {
-      value = message.value();
+      message.value();
       onFailure = SETTLE_ACTION_RETRY;
       handler.handle(this);
-    } catch (Throwable e) {
+      if (!settled) {
+        SENT.get().get();
+      }
+    } catch (Throwable thrown) {
+      var e =
+          thrown instanceof ExecutionException
+              ? requireNonNullElse(thrown.getCause(), thrown)
+              : thrown;
+      // An Error in a decoder, such as a missing class, is not the record's fault.
+      onFailure = e instanceof Error ? SETTLE_ACTION_RETRY : onFailure;
       // The queue selects its rule for an error by the name before the colon.
       String name = e instanceof LogClusterException ? "" : e.getClass().getSimpleName() + ": ";
       failure = action(onFailure, name + e.getMessage());
       Client.LOG.log(WARNING, "Cannot process " + message, e);
     }
+    SENT.remove();
     finish(failure);
   }
 

@@ -39,6 +39,7 @@ public final class Producer<T> implements AutoCloseable {
   private long bufferedBytes;
   private long resolved;
   private boolean sending;
+  private boolean stopping;
   private boolean closed;
 
   /** The first failure that no flush has reported. Concurrent flushes all see it. */
@@ -49,7 +50,7 @@ public final class Producer<T> implements AutoCloseable {
     this.topic = topic;
     this.codec = codec;
     open();
-    client.opened.addLast(this);
+    client.opened.add(this);
   }
 
   /** Sends a value with a key, which may be null. See {@link #send(Outgoing)}. */
@@ -65,19 +66,31 @@ public final class Producer<T> implements AutoCloseable {
    *     an {@code Async} method.
    */
   public CompletableFuture<Position> send(Outgoing<T> outgoing) {
+    CompletableFuture<Position> result;
     try {
-      return enqueue(outgoing.encode(codec));
+      result = enqueue(outgoing.encode(codec));
     } catch (LogClusterException e) {
-      synchronized (this) {
-        failure.complete(e);
+      report(e);
+      result = CompletableFuture.failedFuture(e);
+    } catch (IllegalStateException e) {
+      // A callback's exception goes to a future that may have no reader.
+      if (Threads.CALLER.get() instanceof Producer<?> caller) {
+        caller.report(Failure.UNKNOWN.error("a callback cannot send: " + e, e).withDefinite(true));
       }
-      return CompletableFuture.failedFuture(e);
+      throw e;
     }
+    Job.dependOn(result);
+    return result;
+  }
+
+  private synchronized void report(LogClusterException error) {
+    failure.complete(error);
   }
 
   private synchronized CompletableFuture<Position> enqueue(OutgoingRecord record) {
-    Threads.await(this, () -> closed || bufferedBytes < BUFFER_BYTES || isInCallback());
-    Client.checkState(!closed, "the producer is closed");
+    boolean chained = Threads.CALLER.get() instanceof Producer;
+    Threads.await(this, () -> stopping || bufferedBytes < BUFFER_BYTES || isInCallback());
+    Client.checkState(chained ? !closed : !stopping, "the producer is closed");
     var result = new CompletableFuture<Position>();
     queue.add(new Pending(record, Threads.after(client.timeout), result));
     bufferedBytes += record.getSerializedSize() + RECORD_OVERHEAD_BYTES;
@@ -95,9 +108,10 @@ public final class Producer<T> implements AutoCloseable {
    */
   public synchronized void flush() {
     Client.checkState(!isInCallback(), "a callback cannot flush its own producer");
-    long end = resolved + queue.size();
     var first = failure;
-    Threads.await(this, () -> resolved >= end);
+    if (!awaitSent()) {
+      first.complete(Failure.UNKNOWN.error("System.exit has ended the flush", null));
+    }
     if (first.isDone()) {
       failure = failure == first ? new CompletableFuture<>() : failure;
       throw first.join().copy();
@@ -109,12 +123,23 @@ public final class Producer<T> implements AutoCloseable {
   public synchronized void close() {
     Client.checkState(!isInCallback(), "a callback cannot close its own producer");
     closed = true;
-    notifyAll();
+    stop();
     try {
       Threads.uninterrupted(this::flush);
     } finally {
       client.opened.remove(this);
     }
+  }
+
+  /** Refuses further records, except from callbacks. */
+  synchronized void stop() {
+    stopping = true;
+    notifyAll();
+  }
+
+  synchronized boolean awaitSent() {
+    long end = resolved + queue.size();
+    return Threads.awaitUnlessExiting(this, () -> resolved >= end);
   }
 
   private boolean isInCallback() {

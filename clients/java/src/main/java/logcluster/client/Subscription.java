@@ -18,10 +18,11 @@ import java.util.HashMap;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import java.util.NoSuchElementException;
 import java.util.Queue;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Function;
 import java.util.function.Predicate;
-import java.util.stream.Stream;
 import logcluster.v1.Acknowledgement;
 import logcluster.v1.SubscribeOptions;
 import logcluster.v1.SubscribeRequest;
@@ -31,9 +32,9 @@ import logcluster.v1.TransactRequest;
 /**
  * Reads topics, alone or as a member of a group, and reconnects for as long as it is open.
  *
- * <p>The current record or batch is acknowledged when you ask for the next, or by {@link #ack}.
- * Leaving a loop by {@code break} or an exception does not acknowledge it. One thread uses a
- * subscription at a time, but any thread may close it.
+ * <p>The current record or batch is acknowledged when you ask for the next, which {@code hasNext}
+ * does, or by {@link #ack}. Leaving a loop by {@code break}, an exception or an interrupt does not
+ * acknowledge it. One thread uses a subscription at a time, but any thread may close it.
  */
 public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseable {
   private static final String IN_USE = "another thread is using this subscription";
@@ -50,7 +51,11 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
   private Call stream;
   private Thread reader;
   private boolean hasAcknowledged;
+  private boolean leaving;
   private volatile boolean closed;
+
+  /** The current records, while an iterator has announced them but not returned them. */
+  private volatile List<Message<T>> unseen = List.of();
 
   /** Whether the current records must be delivered again, instead of being acknowledged. */
   private volatile boolean withheld;
@@ -65,23 +70,40 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
       dropStream();
       throw e;
     }
-    client.opened.addFirst(this);
+    client.opened.add(this);
   }
 
   /** Iterates until the subscription is closed, starting with any unacknowledged record. */
   @Override
   public Iterator<Message<T>> iterator() {
-    return loop(1).map(batch -> batch.get(0)).iterator();
+    return loop(1, batch -> batch.get(0));
   }
 
   /** Like {@link #iterator}, but takes the records that have arrived, up to this many at a time. */
   public Iterable<List<Message<T>>> batches(int maxRecords) {
-    return () -> loop(maxRecords).iterator();
+    return () -> loop(maxRecords, batch -> batch);
   }
 
-  private synchronized Stream<List<Message<T>>> loop(int maxRecords) {
+  private synchronized <E> Iterator<E> loop(int maxRecords, Function<List<Message<T>>, E> element) {
     withheld = !current.isEmpty();
-    return Stream.generate(() -> next(maxRecords)).takeWhile(batch -> !batch.isEmpty());
+    unseen = List.of();
+    return new Iterator<>() {
+      @Override
+      public boolean hasNext() {
+        unseen = unseen.isEmpty() ? Subscription.this.next(maxRecords) : unseen;
+        return !unseen.isEmpty();
+      }
+
+      @Override
+      public E next() {
+        if (!hasNext()) {
+          throw new NoSuchElementException("the subscription is closed");
+        }
+        var batch = unseen;
+        unseen = List.of();
+        return element.apply(batch);
+      }
+    };
   }
 
   /** Acknowledges the current records, and waits for more. Returns none after {@link #close}. */
@@ -89,10 +111,15 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     Client.require(maxRecords > 0, "maxRecords must be positive");
     Client.checkState(!inUse.getAndSet(true), IN_USE);
     try {
-      finishCurrent(!withheld);
+      // An interrupted loop body may have ended early.
+      finishCurrent(!withheld && unseen.isEmpty() && !Thread.currentThread().isInterrupted());
+      unseen = List.of();
       List<Message<T>> batch = List.of();
       while (batch.isEmpty() && !closed) {
-        batch = new Retry(client.connection, Threads.FOREVER).run(retry -> take(retry, maxRecords));
+        var arrived = new Retry(client.connection, Threads.FOREVER).run(r -> peek(r, maxRecords));
+        // An undecodable record comes alone, so that skipping it skips no others.
+        long decodable = arrived.stream().takeWhile(each -> each.message.isDecodable()).count();
+        batch = take(arrived.stream().limit(Math.max(1, decodable)).toList());
       }
       return batch;
     } finally {
@@ -103,7 +130,9 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
   /** Acknowledges the current record or batch now. Does not wait for the commit. */
   public synchronized void ack() {
     Client.checkState(!inUse.get(), IN_USE);
-    finishCurrent(true);
+    if (unseen.isEmpty()) {
+      finishCurrent(true);
+    }
   }
 
   /**
@@ -115,7 +144,11 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
   public boolean transact(List<? extends Output<?>> outputs) {
     var request = TransactRequest.newBuilder();
     synchronized (this) {
-      Client.checkState(!current.isEmpty(), "there is no unacknowledged record");
+      if (closed && current.isEmpty()) {
+        return false;
+      }
+      Client.checkState(
+          !current.isEmpty() && unseen.isEmpty(), "there is no unacknowledged record");
       Client.checkState(!inUse.getAndSet(true), IN_USE);
       request.addAllAcknowledgements(current);
       withheld = true;
@@ -127,7 +160,10 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
       }
       return committed;
     } finally {
-      inUse.set(false);
+      synchronized (this) {
+        inUse.set(false);
+        notifyAll();
+      }
     }
   }
 
@@ -139,13 +175,12 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
    */
   @Override
   public synchronized void close() {
-    reader = reader == Thread.currentThread() ? null : reader;
-    notifyAll();
-    if (closed) {
+    stop();
+    if (leaving) {
       Threads.uninterrupted(() -> Threads.await(this, () -> !client.opened.contains(this)));
       return;
     }
-    closed = true;
+    leaving = true;
     try {
       Threads.uninterrupted(this::leave);
     } finally {
@@ -154,9 +189,18 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     }
   }
 
+  /** Ends the iteration. The calling thread cannot finish its records while it is closing. */
+  synchronized void stop() {
+    reader = reader == Thread.currentThread() ? null : reader;
+    closed = true;
+    notifyAll();
+  }
+
   private void leave() {
     var patience = Deadline.after(10, SECONDS);
     Threads.await(this, patience, () -> current.isEmpty() || reader == null || !reader.isAlive());
+    // A running transaction needs the connection to learn its outcome.
+    Threads.await(this, () -> current.isEmpty() || !inUse.get());
     current = List.of();
     // With nothing to commit, leaving only saves the group a session timeout.
     var timeout = hasAcknowledged ? client.timeout : Duration.ofSeconds(2);
@@ -182,14 +226,21 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
   }
 
   /** Returns no records if the stream has only proved healthy, which resets the backoff. */
-  private synchronized List<Message<T>> take(Retry retry, int maxRecords) {
+  private synchronized List<Buffered<T>> peek(Retry retry, int maxRecords) {
     if (closed) {
       return List.of();
     }
     long seen = stream == null ? 1 : Math.max(1, stream.responses);
     var source = await(retry, call -> closed || !call.buffer.isEmpty() || call.responses > seen);
-    int count = closed ? 0 : Math.min(maxRecords, source.buffer.size());
-    var batch = Stream.generate(source.buffer::remove).limit(count).toList();
+    return source.buffer.stream().limit(maxRecords).toList();
+  }
+
+  /** Returns no records if they were discarded while being decoded. */
+  private synchronized List<Message<T>> take(List<Buffered<T>> batch) {
+    if (closed || batch.isEmpty() || stream.buffer.peek() != batch.get(0)) {
+      return List.of();
+    }
+    batch.forEach(each -> stream.buffer.remove());
     current = batch.stream().map(Buffered::position).toList();
     transaction = new Transaction(client);
     reader = Thread.currentThread();
@@ -202,6 +253,9 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     withheld = false;
     if (!finished.isEmpty() && processed) {
       hasAcknowledged = true;
+      finished.forEach(position -> latest.put(partitionOf(position), position));
+    }
+    if (!finished.isEmpty() && processed && !stream.repeatsCurrent) {
       stream.acknowledge(finished);
     } else if (!finished.isEmpty()) {
       dropStream();
@@ -216,11 +270,7 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     Threads.await(this, () -> ready.test(call) || call.error != null);
     if (!ready.test(call)) {
       dropStream();
-      // If the credentials have worked before, the provider may have newer ones.
-      boolean refused = call.error.name().equals(LogClusterException.AUTHENTICATION_FAILED);
-      throw refused && call.responses > 0
-          ? Failure.NO_TOKEN.error("the credentials have expired", call.error)
-          : call.error;
+      throw call.error;
     }
     return call;
   }
@@ -246,6 +296,7 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     final Queue<Buffered<T>> buffer = new ArrayDeque<>();
     final Map<Map.Entry<String, Integer>, Acknowledgement> unreported = new HashMap<>();
     final Traffic traffic = new Traffic();
+    final boolean repeatsCurrent = !current.isEmpty();
     int unreportedRecords;
     long responses;
     long patienceMs;
@@ -307,6 +358,10 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     }
 
     void end(LogClusterException reason) {
+      // If the credentials have worked before, the provider may have newer ones.
+      if (responses > 0 && reason.name().equals(LogClusterException.AUTHENTICATION_FAILED)) {
+        reason = Failure.NO_TOKEN.error("the credentials have expired", reason);
+      }
       error = requireNonNullElse(error, reason);
       rpc.cancel("the stream is no longer used", null);
       buffer.clear();
@@ -314,10 +369,7 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     }
 
     void acknowledge(List<Acknowledgement> positions) {
-      for (var position : positions) {
-        latest.put(partitionOf(position), position);
-        unreported.put(partitionOf(position), position);
-      }
+      positions.forEach(position -> unreported.put(partitionOf(position), position));
       unreportedRecords += positions.size();
       if (unreportedRecords >= buffer.size()) {
         report(); // The broker can refill its window while the other half is processed.
@@ -346,6 +398,25 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
           } else if (!unreported.isEmpty() || tick % 20 == 0) {
             report();
           }
+        }
+      }
+      // A member that the group has removed may be stuck, and must not take partitions again.
+      boolean removed = error.name().equals("Disconnected") && error.getCause() == null;
+      while (error.isRetriable() && !removed && !reconnect()) {
+        Threads.sleep(200);
+      }
+    }
+
+    /** Keeps the partitions while the application is busy. Returns false to be called again. */
+    boolean reconnect() {
+      synchronized (Subscription.this) {
+        try {
+          if (stream == this && !current.isEmpty() && !inUse.get()) {
+            stream = new Call(Retry.ATTEMPT_MS);
+          }
+          return stream != this || current.isEmpty();
+        } catch (LogClusterException noToken) {
+          return false;
         }
       }
     }

@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import io.grpc.Deadline;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.SynchronousQueue;
@@ -43,6 +44,21 @@ final class Threads {
       }
       return condition.getAsBoolean();
     }
+  }
+
+  /**
+   * Waits for handlers or callbacks. Returns false if one is in {@code System.exit}, which never
+   * returns, and waits for the shutdown hook that may be calling this.
+   */
+  static boolean awaitUnlessExiting(Object monitor, BooleanSupplier condition) {
+    while (!await(monitor, after(Duration.ofSeconds(5)), condition)) {
+      var stacks = Thread.getAllStackTraces().values().stream().map(Arrays::toString);
+      if (stacks.anyMatch(
+          s -> s.contains("lang.Runtime.exit(") && s.contains("logcluster.client."))) {
+        return false;
+      }
+    }
+    return true;
   }
 
   static void sleep(long millis) {

@@ -12,7 +12,10 @@ import logcluster.v1.ReceiveResponse;
 public final class Worker<T> implements AutoCloseable {
   /** Processes jobs. Its thread is interrupted if the lease is lost. */
   public interface Handler<T> {
-    /** Returning acknowledges the job and throwing retries it, unless it is already settled. */
+    /**
+     * Returning acknowledges the job, once the records that this thread has sent are stored.
+     * Throwing or a failed send retries it. Neither applies to a job that is already settled.
+     */
     void handle(Job<T> job) throws Exception;
   }
 
@@ -49,7 +52,7 @@ public final class Worker<T> implements AutoCloseable {
     this.options = options;
     var first = receive(client.retry(), 0);
     receiver = new Thread(() -> run(first, codec, handler), "logcluster-worker");
-    client.opened.addFirst(this);
+    client.opened.add(this);
     receiver.start();
   }
 
@@ -59,7 +62,11 @@ public final class Worker<T> implements AutoCloseable {
    * @throws LogClusterException if a permanent error has stopped the worker
    */
   public void join() {
-    Threads.await(this, () -> !receiving && running == 0);
+    Threads.await(this, this::hasStopped);
+    finish();
+  }
+
+  private void finish() {
     client.opened.remove(this);
     if (failure != null) {
       throw failure.copy();
@@ -73,11 +80,20 @@ public final class Worker<T> implements AutoCloseable {
    */
   @Override
   public void close() {
+    stop();
+    if (Threads.CALLER.get() != this && client.opened.contains(this)) {
+      Threads.uninterrupted(() -> Threads.awaitUnlessExiting(this, this::hasStopped));
+      finish();
+    }
+  }
+
+  void stop() {
     stopping = true;
     receiver.interrupt();
-    if (Threads.CALLER.get() != this && client.opened.contains(this)) {
-      Threads.uninterrupted(this::join);
-    }
+  }
+
+  private boolean hasStopped() {
+    return !receiving && running == 0;
   }
 
   private void run(ReceiveResponse response, Codec<T> codec, Handler<T> handler) {

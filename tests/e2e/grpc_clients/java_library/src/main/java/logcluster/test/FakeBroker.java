@@ -139,15 +139,19 @@ abstract class FakeBroker {
 
   Client connect(Consumer<Client.Options> options) throws Exception {
     var connecting = async(() -> Client.connect(address, options));
+    authenticateUntil(connecting::isDone);
+    return connecting.get();
+  }
+
+  void authenticateUntil(Supplier<Boolean> done) throws InterruptedException {
     // The first attempt can time out while the JVM loads classes.
-    while (!connecting.isDone()) {
+    while (!done.get()) {
       @SuppressWarnings("unchecked")
       var call = (Call<?, WhoAmIResponse>) calls.get(getWhoAmIMethod()).poll(5, MILLISECONDS);
       if (call != null) {
         call.reply(WhoAmIResponse.getDefaultInstance());
       }
     }
-    return connecting.get();
   }
 
   @SuppressWarnings("unchecked")

@@ -13,6 +13,7 @@ import io.grpc.Status;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.logging.Logger;
 import java.util.stream.LongStream;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
@@ -143,5 +144,43 @@ class ProducerTest extends FakeBroker {
     var unsent = producer.send(null, VALUE);
     take(getOpenProducerMethod()).end(Status.DATA_LOSS);
     assertTrue(errorOf(unsent).isDefinite());
+  }
+
+  @Test
+  void closeLetsCallbacksSendToOtherProducers() throws Exception {
+    var older = producer;
+    open();
+    var chain = producer.send(null, VALUE).thenCompose(stored -> older.send(null, VALUE));
+    var closing = background(client::close);
+    assertWaiting(closing);
+    take(getSendMethod()).reply(stored(0));
+    take(getSendMethod()).reply(stored(1));
+    closing.get();
+    assertEquals(1, chain.get().offset());
+  }
+
+  @Test
+  void closeReportsASendThatACallbackCouldNotMake() throws Exception {
+    var closed = producer;
+    closed.close();
+    open();
+    producer.send(null, VALUE).thenRun(() -> closed.send(null, VALUE));
+    take(getSendMethod()).reply(stored(0));
+    assertThrows(LogClusterException.class, client::close);
+  }
+
+  @Test
+  void aCloseInACallbackLeavesItsFailureToTheNext() throws Exception {
+    var warned = new CompletableFuture<Void>();
+    var logger = Logger.getLogger("logcluster.client");
+    logger.setFilter(
+        entry -> String.valueOf(entry.getThrown()).contains("8 MiB") && warned.complete(null));
+    producer.send(null, new byte[9 << 20]);
+    producer.send(null, VALUE).thenRun(client::close);
+    take(getSendMethod()).reply(stored(0));
+    warned.get();
+    logger.setFilter(null);
+    assertThrows(LogClusterException.class, client::close);
+    client.close();
   }
 }

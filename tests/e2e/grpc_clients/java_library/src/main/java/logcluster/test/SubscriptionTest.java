@@ -12,6 +12,7 @@ import io.grpc.Status;
 import java.util.Base64;
 import java.util.Collection;
 import java.util.List;
+import java.util.concurrent.CancellationException;
 import java.util.stream.LongStream;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
@@ -73,7 +74,7 @@ class SubscriptionTest extends FakeBroker {
     assertEquals(0, records.next().record().getOffset());
     var closing = new Thread(client::close);
     closing.start();
-    while (closing.getState() != Thread.State.TIMED_WAITING) {
+    while (closing.getState() != Thread.State.WAITING) {
       Thread.sleep(1);
     }
     assertWaiting(stream.halfClosed);
@@ -143,5 +144,93 @@ class SubscriptionTest extends FakeBroker {
     assertThrows(IllegalStateException.class, () -> subscription.next(1));
     assertThrows(IllegalStateException.class, () -> subscription.transact(List.of()));
     assertThrows(IllegalStateException.class, subscription::ack);
+  }
+
+  @Test
+  void anInterruptedLoopDoesNotAcknowledgeItsRecord() throws Exception {
+    subscription.next(1);
+    Thread.currentThread().interrupt();
+    assertThrows(CancellationException.class, () -> subscription.next(1));
+    assertTrue(Thread.interrupted());
+    async(() -> subscription.next(1));
+    assertReopensAfter();
+  }
+
+  @Test
+  void anUndecodableRecordIsAloneInItsBatch() throws Exception {
+    subscription.next(3);
+    var partition = PartitionRecords.newBuilder().setTopic("t");
+    LongStream.range(3, 8).forEach(offset -> partition.addRecords(record(offset)));
+    partition.getRecordsBuilder(2).setValue(bytes("\u00e9").substring(1));
+    stream.rpc.sendMessage(SubscribeResponse.newBuilder().addPartitions(partition).build());
+    for (int size : List.of(2, 1, 2)) {
+      assertEquals(size, subscription.next(5).size());
+    }
+  }
+
+  @Test
+  void aRecordThatHasNextHasOnlyAnnouncedCannotBeAcknowledged() throws Exception {
+    var records = subscription.iterator();
+    records.next();
+    assertTrue(records.hasNext());
+    assertThrows(IllegalStateException.class, () -> subscription.transact(List.of()));
+    subscription.ack();
+    async(() -> subscription.next(1));
+    assertReopensAfter(0L);
+  }
+
+  @Test
+  void aTransactionAfterCloseReturnsFalse() {
+    subscription.next(1);
+    stream.halfClosed.thenRun(() -> stream.end(Status.OK));
+    client.close();
+    assertFalse(subscription.transact(List.of()));
+  }
+
+  @Test
+  void closeWaitsForARunningTransaction() throws Exception {
+    subscription.next(1);
+    async(() -> subscription.transact(List.of()));
+    var transaction = take(getTransactMethod());
+    stream.halfClosed.thenRun(() -> stream.end(Status.OK));
+    var waited = background(() -> assertWaiting(stream.halfClosed));
+    waited.thenRun(() -> transaction.reply(outcome("INPUT_LOST")));
+    client.close();
+    waited.get();
+  }
+
+  @Test
+  void subscriptionsCloseTogether() throws Exception {
+    subscription.next(1);
+    subscription.ack();
+    var first = stream;
+    open();
+    subscription.next(1);
+    subscription.ack();
+    var closing = background(client::close);
+    first.halfClosed.get();
+    stream.halfClosed.get();
+    first.end(Status.OK);
+    stream.end(Status.OK);
+    closing.get();
+  }
+
+  @Test
+  void aBusyMemberReconnectsAndDoesNotRepeatItsRecord() throws Exception {
+    subscription.next(1);
+    stream.end(Status.UNAVAILABLE);
+    accept(0, 1, 2);
+    assertEquals(0, stream.request.getAcknowledgementsCount());
+    async(() -> subscription.next(1));
+    assertReopensAfter(0L);
+  }
+
+  @Test
+  void aRemovedMemberRejoinsOnlyWhenItReadsAgain() throws Exception {
+    subscription.next(1);
+    stream.refuse("Disconnected", true);
+    Thread.sleep(400);
+    async(() -> subscription.next(1));
+    assertReopensAfter(0L);
   }
 }

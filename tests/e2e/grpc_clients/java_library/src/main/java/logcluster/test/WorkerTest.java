@@ -1,6 +1,8 @@
 package logcluster.test;
 
+import static logcluster.v1.MessagingServiceGrpc.getOpenProducerMethod;
 import static logcluster.v1.MessagingServiceGrpc.getReceiveMethod;
+import static logcluster.v1.MessagingServiceGrpc.getSendMethod;
 import static logcluster.v1.MessagingServiceGrpc.getSettleMethod;
 import static logcluster.v1.MessagingServiceGrpc.getTransactMethod;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_DONE;
@@ -17,13 +19,16 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.grpc.Status;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import logcluster.client.Client;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
 import logcluster.client.Worker;
+import logcluster.v1.OpenProducerResponse;
 import logcluster.v1.ReceiptAction;
 import logcluster.v1.ReceiptOutcome;
 import logcluster.v1.ReceiveResponse;
 import logcluster.v1.RecordLease;
+import logcluster.v1.SendResponse;
 import logcluster.v1.SettleAction;
 import logcluster.v1.SettleResponse;
 import org.junit.jupiter.api.Test;
@@ -126,5 +131,67 @@ class WorkerTest extends FakeBroker {
   void aHandlerThatReturnsInterruptedIsRetried() throws Exception {
     start(1, LONG_MS, job -> Thread.currentThread().interrupt());
     expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void aJobIsAcknowledgedOnlyIfItsSendsAreStored() throws Exception {
+    var opening = async(() -> client.producer("out", Codec.string()));
+    take(getOpenProducerMethod()).reply(OpenProducerResponse.getDefaultInstance());
+    start(1, LONG_MS, job -> opening.get().send(null, job.value()));
+    take(getSendMethod()).reply(SendResponse.newBuilder().addPartitions(0).addOffsets(0).build());
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+    take(getReceiveMethod()).reply(oneJob(LONG_MS));
+    take(getSendMethod()).refuse("InvalidRecord", false);
+    assertEquals("InvalidRecord:", expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getReason());
+  }
+
+  @Test
+  void anErrorInTheDecoderDoesNotRejectTheJob() throws Exception {
+    var codec =
+        new Codec<String>(
+            String::getBytes,
+            bytes -> {
+              throw new NoClassDefFoundError();
+            });
+    async(() -> client.work("t", codec, new Worker.Options("g", 1), job -> {}));
+    take(getReceiveMethod()).reply(oneJob(LONG_MS));
+    expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void closeStopsEveryWorkerBeforeItWaitsForOne() throws Exception {
+    var gate = new CompletableFuture<Void>();
+    start(1, LONG_MS, job -> gate.get());
+    var middle = start(2, LONG_MS, job -> {});
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+    take(getReceiveMethod());
+    start(1, LONG_MS, job -> gate.get());
+    background(client::close);
+    middle.join();
+    gate.complete(null);
+  }
+
+  static final class Exiting {
+    public static void main(String[] args) {
+      var client = Client.connect(args[0]);
+      Runtime.getRuntime().addShutdownHook(new Thread(client::close));
+      client.work("t", Codec.string(), new Worker.Options("g", 1), job -> System.exit(7));
+    }
+  }
+
+  @Test
+  void aShutdownHookDoesNotWaitForTheHandlerThatExits() throws Exception {
+    String path = System.getProperty("java.class.path");
+    var process =
+        new ProcessBuilder(
+                "java", "-XX:TieredStopAtLevel=1", "-cp", path, Exiting.class.getName(), address)
+            .start();
+    try {
+      authenticateUntil(() -> wasCalled(getReceiveMethod()));
+      take(getReceiveMethod()).reply(oneJob(LONG_MS));
+      assertEquals(7, process.waitFor());
+    } finally {
+      process.destroyForcibly();
+    }
   }
 }
