@@ -280,3 +280,8 @@ def test_the_alert_rules_are_those_of_the_package():
 )
 def test_bad_values_are_rejected(values, complaint):
     assert complaint in complaint_about(values)
+
+
+def test_reused_values_of_a_chart_without_single_service_still_render():
+    external = {"type": "LoadBalancer", "allowAnonymous": True}
+    assert render({"external": {**external, "singleService": None}}) == render({"external": external})
