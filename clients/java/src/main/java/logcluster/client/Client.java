@@ -51,6 +51,7 @@ public final class Client implements AutoCloseable {
     transactionalIdPrefix = options.transactionalIdPrefix;
     try {
       verify();
+      connection.renewable = options.bearer;
     } catch (RuntimeException e) {
       connection.close();
       throw e;
@@ -208,6 +209,7 @@ public final class Client implements AutoCloseable {
     final List<String> addresses;
     ChannelCredentials credentials = PLAINTEXT;
     Supplier<String> authorization;
+    boolean bearer;
     String clientId = "logcluster-java";
     String transactionalIdPrefix = "";
     Duration timeout = Duration.ofMinutes(2);
@@ -226,12 +228,14 @@ public final class Client implements AutoCloseable {
     public Options user(String name, String password) {
       byte[] pair = (name + ":" + requireNonNull(password, "the password is null")).getBytes(UTF_8);
       authorization = () -> "Basic " + Base64.getEncoder().encodeToString(pair);
+      bearer = false;
       return this;
     }
 
     /** Uses bearer tokens instead. The provider is asked for each call, so it should cache. */
     public Options token(Supplier<String> provider) {
       authorization = () -> "Bearer " + provider.get().strip();
+      bearer = true;
       return this;
     }
 

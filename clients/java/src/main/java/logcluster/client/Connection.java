@@ -18,6 +18,9 @@ final class Connection {
   private static final Set<String> BROKER_FAULTS =
       Set.of("BrokerNotAvailable", "Disconnected", "NotReady", "ShuttingDown");
 
+  /** Whether a token was accepted once, so that the provider may replace a refused one. */
+  volatile boolean renewable;
+
   private final Client.Options options;
   private ManagedChannel channel;
   private int dialed;
@@ -54,7 +57,8 @@ final class Connection {
       used.shutdown();
       dial(); // A new channel has no reconnect backoff.
     }
-    return error;
+    boolean stale = renewable && error.name().equals(LogClusterException.AUTHENTICATION_FAILED);
+    return stale ? error.retriableAfter(1_000) : error;
   }
 
   synchronized void close() {

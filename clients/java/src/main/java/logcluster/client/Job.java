@@ -15,7 +15,6 @@ import static logcluster.v1.SettleAction.SETTLE_ACTION_RETRY;
 import io.grpc.Deadline;
 import java.time.Duration;
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import logcluster.v1.QueueReceipt;
 import logcluster.v1.ReceiptAction;
@@ -30,9 +29,6 @@ import logcluster.v1.TransactRequest;
  * effect is durable, and throw {@code LeaseExpired} if the lease is lost.
  */
 public final class Job<T> {
-  /** In a handler's thread: the combined result of its sends. */
-  private static final ThreadLocal<CompletableFuture<?>> SENT = new ThreadLocal<>();
-
   private final Client client;
   private final String group;
   private final Message<T> message;
@@ -110,17 +106,10 @@ public final class Job<T> {
     return settled;
   }
 
-  /** Makes the job that this thread is handling, if any, depend on a send. */
-  static void dependOn(CompletableFuture<?> send) {
-    if (SENT.get() != null) {
-      SENT.set(CompletableFuture.allOf(SENT.get(), send));
-    }
-  }
-
   void process(Worker.Handler<T> handler) {
     var thread = Thread.currentThread();
     Threads.POOL.execute(() -> keepLease(thread));
-    SENT.set(CompletableFuture.completedFuture(null));
+    Sends.CURRENT.set(new Sends());
     var onFailure = SETTLE_ACTION_REJECT;
     ReceiptAction.Builder failure = null;
     try {
@@ -128,7 +117,7 @@ public final class Job<T> {
       onFailure = SETTLE_ACTION_RETRY;
       handler.handle(this);
       if (!settled) {
-        SENT.get().get();
+        Sends.CURRENT.get().await();
       }
     } catch (Throwable thrown) {
       var e =
@@ -142,7 +131,7 @@ public final class Job<T> {
       failure = action(onFailure, name + e.getMessage());
       Client.LOG.log(WARNING, "Cannot process " + message, e);
     }
-    SENT.remove();
+    Sends.CURRENT.remove();
     finish(failure);
   }
 

@@ -55,6 +55,11 @@ public final class LogClusterException extends RuntimeException {
     return new LogClusterException(detail.toBuilder().setDefinite(definite).build(), getCause());
   }
 
+  LogClusterException retriableAfter(int delayMs) {
+    var later = detail.toBuilder().setRetriable(true).putFacts("retry_after_ms", "" + delayMs);
+    return new LogClusterException(later.build(), getCause());
+  }
+
   /** Returns the same error with the stack trace of the calling thread. */
   LogClusterException copy() {
     return new LogClusterException(detail, getCause());

@@ -79,8 +79,8 @@ public final class Producer<T> implements AutoCloseable {
       }
       throw e;
     }
-    Job.dependOn(result);
-    return result;
+    var sends = Sends.CURRENT.get();
+    return sends == null ? result : sends.track(this, result);
   }
 
   private synchronized void report(LogClusterException error) {
@@ -112,8 +112,12 @@ public final class Producer<T> implements AutoCloseable {
     if (!awaitSent()) {
       first.complete(Failure.UNKNOWN.error("System.exit has ended the flush", null));
     }
+    failure = failure == first && first.isDone() ? new CompletableFuture<>() : failure;
+    // Another flush may have reported this handler's failure already.
+    if (Threads.CALLER.get() instanceof Worker) {
+      Sends.CURRENT.get().throwUnseen(this);
+    }
     if (first.isDone()) {
-      failure = failure == first ? new CompletableFuture<>() : failure;
       throw first.join().copy();
     }
   }

@@ -14,7 +14,8 @@ public final class Worker<T> implements AutoCloseable {
   public interface Handler<T> {
     /**
      * Returning acknowledges the job, once the records that this thread has sent are stored.
-     * Throwing or a failed send retries it. Neither applies to a job that is already settled.
+     * Throwing retries it, as does a failed send that it has not waited for. Neither applies to a
+     * job that is already settled.
      */
     void handle(Job<T> job) throws Exception;
   }
@@ -40,6 +41,9 @@ public final class Worker<T> implements AutoCloseable {
   private volatile boolean stopping;
   private volatile LogClusterException failure;
 
+  /** Why the latest job, or any since the stop, could not be settled. */
+  private volatile LogClusterException unsettled;
+
   /** The running handlers. Changed under the monitor, like {@code receiving}. */
   private volatile int running;
 
@@ -59,7 +63,8 @@ public final class Worker<T> implements AutoCloseable {
   /**
    * Waits until the worker has stopped. An interrupt ends only the wait.
    *
-   * @throws LogClusterException if a permanent error has stopped the worker
+   * @throws LogClusterException if a permanent error has stopped the worker, or its last jobs could
+   *     not be settled
    */
   public void join() {
     Threads.await(this, this::hasStopped);
@@ -68,8 +73,8 @@ public final class Worker<T> implements AutoCloseable {
 
   private void finish() {
     client.opened.remove(this);
-    if (failure != null) {
-      throw failure.copy();
+    if (failure != null || unsettled != null) {
+      throw (failure != null ? failure : unsettled).copy();
     }
   }
 
@@ -134,13 +139,19 @@ public final class Worker<T> implements AutoCloseable {
 
   private void process(Job<T> job, Handler<T> handler) {
     Threads.CALLER.set(this);
+    LogClusterException error = null;
     try {
       job.process(handler);
     } catch (RuntimeException | Error e) {
+      if (e instanceof LogClusterException own
+          && !own.name().equals(LogClusterException.LEASE_EXPIRED)) {
+        error = own;
+      }
       Client.LOG.log(WARNING, "Cannot settle " + job.message() + ", so it may come again", e);
     }
     Threads.CALLER.remove();
     synchronized (this) {
+      unsettled = stopping && error == null ? unsettled : error;
       running--;
       notifyAll();
     }

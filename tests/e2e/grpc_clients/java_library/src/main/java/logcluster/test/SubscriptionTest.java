@@ -102,14 +102,15 @@ class SubscriptionTest extends FakeBroker {
   }
 
   @Test
-  void expiredCredentialsAreRenewedOnce() throws Exception {
+  void anExpiredTokenIsRetriedUntilItIsRenewed() throws Exception {
     subscription.next(3);
     var polling = async(() -> subscription.next(1));
     stream.refuse("AuthenticationFailed", false);
     var second = take(getSubscribeMethod());
     assertNotEquals(stream.authorization, second.authorization);
     second.refuse("AuthenticationFailed", false);
-    assertEquals("AuthenticationFailed", errorOf(polling).name());
+    accept(3);
+    assertEquals(1, polling.get().size());
   }
 
   @Test

@@ -17,11 +17,15 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.grpc.Status;
+import java.util.Base64;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.TimeUnit;
 import logcluster.client.Client;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
+import logcluster.client.Producer;
 import logcluster.client.Worker;
 import logcluster.v1.OpenProducerResponse;
 import logcluster.v1.ReceiptAction;
@@ -143,6 +147,91 @@ class WorkerTest extends FakeBroker {
     take(getReceiveMethod()).reply(oneJob(LONG_MS));
     take(getSendMethod()).refuse("InvalidRecord", false);
     assertEquals("InvalidRecord:", expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getReason());
+  }
+
+  /** The value "?" fails without a request. */
+  private Producer<String> producer() throws Exception {
+    var codec = new Codec<String>(Base64.getDecoder()::decode, String::new);
+    var opening = async(() -> client.producer("out", codec));
+    take(getOpenProducerMethod()).reply(OpenProducerResponse.getDefaultInstance());
+    return opening.get();
+  }
+
+  @Test
+  void failuresThatTheHandlerHasWaitedForDoNotRetryTheJob() throws Exception {
+    var out = producer();
+    start(
+        1,
+        LONG_MS,
+        job -> {
+          assertThrows(CompletionException.class, out.send(null, "ok")::join);
+          errorOf(out.send(null, "?"));
+          out.send(null, "?").exceptionally(e -> null).get(1, TimeUnit.MINUTES);
+          errorOf(out.send(null, "?").exceptionallyCompose(e -> out.send(null, "?")));
+        });
+    take(getSendMethod()).refuse("InvalidRecord", false);
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void aWaitThatTimesOutHasNotSeenTheFailure() throws Exception {
+    var out = producer();
+    var waited = new CompletableFuture<Object>();
+    start(
+        1,
+        LONG_MS,
+        job ->
+            waited.complete(
+                out.send(null, "ok").completeOnTimeout(null, 0, TimeUnit.SECONDS).join()));
+    waited.get();
+    take(getSendMethod()).refuse("InvalidRecord", false);
+    expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void aFailedChainedSendRetriesTheJob() throws Exception {
+    var out = producer();
+    var chained = new CompletableFuture<Object>();
+    start(
+        1,
+        LONG_MS,
+        job -> chained.complete(out.send(null, "ok").thenCompose(at -> out.send(null, "ok"))));
+    chained.get();
+    take(getSendMethod()).reply(SendResponse.newBuilder().addPartitions(0).addOffsets(0).build());
+    take(getSendMethod()).refuse("InvalidRecord", false);
+    expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void anotherFlushDoesNotHideAFailureFromItsHandler() throws Exception {
+    var out = producer();
+    start(
+        1,
+        LONG_MS,
+        job -> {
+          out.send(null, "?");
+          errorOf(background(out::flush));
+          assertThrows(LogClusterException.class, out::flush);
+        });
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void closeReportsAFailedAcknowledgement() throws Exception {
+    var worker = start(1, LONG_MS, job -> {});
+    take(getSettleMethod()).refuse("InvalidRequest", false);
+    assertEquals("InvalidRequest", errorOf(background(worker::close)).name());
+  }
+
+  @Test
+  void aWorkerRecoversFromAFailedAcknowledgementAndAnExpiredToken() throws Exception {
+    var worker = start(1, LONG_MS, job -> {});
+    take(getSettleMethod()).refuse("InvalidRequest", false);
+    take(getReceiveMethod()).refuse("AuthenticationFailed", false);
+    take(getReceiveMethod()).reply(oneJob(LONG_MS));
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+    take(getReceiveMethod());
+    worker.close();
   }
 
   @Test
