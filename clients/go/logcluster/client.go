@@ -19,6 +19,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -57,7 +58,10 @@ type Client struct {
 	ctx        context.Context // ends all requests
 	abort      context.CancelFunc
 	close      func() error
-	idleTokens chan []byte // for transactions
+	idleTokens chan []byte  // for transactions
+	renewable  bool         // a token has been accepted, so a refused one may only be stale
+	failures   atomic.Int64 // counts failed sends, and so orders them relative to reads
+	inputs     sync.Map     // the keys point to each subscription's takenAt
 
 	mu        sync.Mutex
 	addresses []string         // the first one is dialed next
@@ -93,6 +97,7 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 		c.Close()
 		return nil, err
 	}
+	c.renewable = config.Token != nil
 	return c, nil
 }
 
@@ -142,6 +147,16 @@ func (c *Client) track(closers *list.List, closer func() error) func() error {
 	defer c.mu.Unlock()
 	entry = closers.PushBack(once)
 	return once
+}
+
+// holdsInputFrom reports whether a subscription's current message was taken before a failure.
+func (c *Client) holdsInputFrom(failure int64) bool {
+	for takenAt := range c.inputs.Range {
+		if at := takenAt.(*atomic.Int64).Load(); at > 0 && at <= failure {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *Client) disconnect() {

@@ -139,7 +139,8 @@ func (j *Job[T]) run(codec Codec[T], handler Handler[T], unsettled func(*Error))
 	if j.Message = message; undecodable != nil {
 		action, err = pb.SettleAction_SETTLE_ACTION_REJECT, undecodable
 	} else {
-		err = handler(j.ctx, j)
+		sends := &jobSends{unseen: map[*Result]error{}}
+		err = sends.finish(j.ctx, handler(context.WithValue(j.ctx, sendsKey{}, sends), j))
 	}
 }
 

@@ -39,12 +39,14 @@ type Producer[T any] struct {
 	failed   int
 	reported int   // how many of the failed records Flush has reported
 	failure  error // why the others have failed
+	failedAt int64 // Client.failures after the latest one
 }
 
 // A Result is the future outcome of [Producer.Send].
 type Result struct {
 	mu       *monitor
 	record   *pb.OutgoingRecord // nil once the outcome is known
+	job      *jobSends
 	size     int
 	position Position
 	err      error
@@ -58,6 +60,11 @@ func (r *Result) Wait(ctx context.Context) (Position, error) {
 	if err := r.mu.await(ctx, r.done); err != nil {
 		return Position{}, err
 	}
+	r.job.change(func() {
+		if !r.job.returned {
+			delete(r.job.unseen, r)
+		}
+	})
 	return r.position, r.err
 }
 
@@ -86,6 +93,8 @@ func NewProducer[T any](ctx context.Context, client *Client, topic string, codec
 // The result may be ignored, because [Producer.Flush] and [Producer.Close] also report failures.
 func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 	encoded, size, err := p.codec.encode(record)
+	result := &Result{mu: &p.mu, job: sendsOf(ctx), size: size}
+	result.job.change(func() { result.job.pending++ })
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
@@ -99,9 +108,11 @@ func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 			p.client.track(&p.client.producers, p.flush) // for a later Client.Close
 		}
 		p.noteFailure(err)
-		return &Result{mu: &p.mu, err: err}
+		result.err = err
+		result.job.complete(result)
+		return result
 	}
-	result := &Result{mu: &p.mu, record: encoded, size: size}
+	result.record = encoded
 	p.buffered += result.memory()
 	if p.queue = append(p.queue, result); len(p.queue) == 1 {
 		go p.drain(p.queue)
@@ -111,6 +122,9 @@ func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 
 // Flush waits for the records sent so far. It returns an error if any record has failed since the
 // previous Flush. That error is definite only if none of the failed records can have been stored.
+//
+// So that no caller hides a failure from another, Flush repeats it while a subscription is still at
+// the message during which it occurred, and to the handler that made the send.
 func (p *Producer[T]) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -122,8 +136,10 @@ func (p *Producer[T]) Flush(ctx context.Context) error {
 	}
 	if p.reported = p.failed; p.failed > reported {
 		return fmt.Errorf("%d of the records for %s failed: %w", p.failed-reported, p.topic, p.failure)
+	} else if p.client.holdsInputFrom(p.failedAt) {
+		return p.failure
 	}
-	return nil
+	return sendsOf(ctx).failure()
 }
 
 // Close refuses further records, and flushes. To limit the wait, use [Client.Shutdown].
@@ -132,10 +148,11 @@ func (p *Producer[T]) Close() error { return errors.Join(p.close(), p.flush()) }
 func (p *Producer[T]) flush() error { return p.Flush(context.Background()) }
 
 func (p *Producer[T]) noteFailure(err error) {
-	if e, ok := err.(*Error); p.failed == p.reported || ok && !e.Definite {
+	if e, ok := err.(*Error); p.failed == p.reported && !p.client.holdsInputFrom(p.failedAt) || ok && !e.Definite {
 		p.failure = err
 	}
 	p.failed++
+	p.failedAt = p.client.failures.Add(1)
 }
 
 func (p *Producer[T]) open(ctx context.Context) error {
@@ -166,7 +183,7 @@ func (p *Producer[T]) drain(waiting []*Result) {
 				}
 				p.buffered -= result.memory()
 				result.record, result.err = nil, cmp.Or(err, result.err)
-				if result.err != nil {
+				if result.job.complete(result); result.err != nil {
 					p.noteFailure(result.err)
 				}
 			}

@@ -119,6 +119,7 @@ func (op *operation) failure(err error, sent bool, waited time.Duration) *Error 
 		op.patience = min(2*op.patience, maxPatience)
 	}
 	e := fromStatus(status.Convert(err), sent)
+	e.Retriable = e.Retriable || e.Name == ErrAuthenticationFailed && op.client.renewable
 	unusable := slices.Contains([]ErrorName{ErrBrokerNotAvailable, ErrClosed, ErrDisconnected, ErrNotReady}, e.Name)
 	if (unusable || e.unanswered) && op.ctx.Err() != context.Canceled {
 		op.client.discard(op.conn)

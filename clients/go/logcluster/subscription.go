@@ -55,6 +55,7 @@ type Subscription[T any] struct {
 	options *pb.SubscribeOptions
 	close   func() error
 	reading atomic.Bool
+	takenAt atomic.Int64  // Client.failures + 1 when the current message was taken; 0 if there is none
 	urgent  chan struct{} // makes the stream send without waiting for its timer
 
 	mu                monitor
@@ -108,12 +109,16 @@ func Subscribe[T any](ctx context.Context, c *Client, codec Codec[T], cfg Subscr
 		stop()
 		return nil, cmp.Or(err, s.err)
 	}
-	s.close = c.track(&c.readers, func() error { return s.leave(stop) })
+	c.inputs.Store(&s.takenAt, nil)
+	s.close = c.track(&c.readers, func() error {
+		defer c.inputs.Delete(&s.takenAt)
+		return s.leave(stop)
+	})
 	return s, nil
 }
 
 // Messages iterates until ctx ends or the subscription is closed, neither of which yields an error.
-// A message that an earlier loop has left unacknowledged is delivered again.
+// If ctx ends during a message, that message is not acknowledged. A later loop receives it again.
 //
 // An error ends the iteration, with one exception: [ErrUndecodableRecord] comes with its message,
 // and the iteration continues if the loop's body skips that message with [Subscription.Ack].
@@ -137,6 +142,7 @@ func (s *Subscription[T]) Batches(ctx context.Context, limit int) iter.Seq2[[]Me
 			return
 		}
 		defer s.reading.Store(false)
+		defer s.takenAt.Store(0)
 		s.mu.update(func() { s.looping = true })
 		defer s.mu.update(func() { s.looping, s.withheld = false, true }) // after a break or a panic
 		for more := true; more; {
@@ -151,7 +157,7 @@ func (s *Subscription[T]) Batches(ctx context.Context, limit int) iter.Seq2[[]Me
 	}
 }
 
-// Next acknowledges the current batch, even if ctx has ended, and waits for up to limit messages. An
+// Next acknowledges the current batch, unless ctx has ended, and waits for up to limit messages. An
 // undecodable message is returned alone with [ErrUndecodableRecord] until Ack skips it.
 func (s *Subscription[T]) Next(ctx context.Context, limit int) ([]Message[T], error) {
 	if s.reading.Swap(true) {
@@ -202,6 +208,10 @@ func (s *Subscription[T]) next(ctx context.Context, limit int) (batch []Message[
 	if err := s.mu.await(ctx, func() bool { return !s.transacting }); err != nil {
 		return nil, err
 	}
+	if err := ctx.Err(); err != nil {
+		s.withheld = true // the application may have abandoned its work
+		return nil, err
+	}
 	if s.withheld && s.current != nil {
 		s.buffer, s.current = nil, nil
 		s.endStream(errAgain)
@@ -224,6 +234,7 @@ func (s *Subscription[T]) next(ctx context.Context, limit int) (batch []Message[
 		}
 	}
 	s.current, s.buffer, s.withheld = s.buffer[:len(batch)], s.buffer[len(batch):], err != nil
+	s.takenAt.Store(s.client.failures.Load() + 1)
 	return batch, err
 }
 
@@ -252,6 +263,7 @@ func (s *Subscription[T]) acknowledge() {
 	}
 	clear(s.current) // frees the records
 	s.current = nil
+	s.takenAt.Store(0)
 }
 
 func (s *Subscription[T]) sendSoon() {

@@ -67,7 +67,9 @@ func (b *broker) subscribe(values ...string) (*logcluster.Subscription[int], *fe
 // askNext finishes the current message without waiting for another.
 func (b *broker) askNext(s *logcluster.Subscription[int]) {
 	b.Helper()
-	b.is(errorOf(s.Next(cancelled(), 1)), context.Canceled)
+	brief, cancel := context.WithTimeout(ctx, time.Nanosecond)
+	defer cancel()
+	b.is(errorOf(s.Next(brief, 1)), context.DeadlineExceeded)
 	synctest.Wait()
 }
 
@@ -124,7 +126,8 @@ func TestSubscription(t *testing.T) {
 		time.Sleep(time.Second)
 		b.equal(f.requests.Load(), int64(3))
 		must(s.Next(ctx, 2))
-		b.askNext(s) // more than half are done
+		must(s.Next(ctx, 1)) // more than half are done
+		synctest.Wait()
 		b.equal(f.acknowledged.Load(), int64(5))
 	})
 
@@ -149,14 +152,42 @@ func TestSubscription(t *testing.T) {
 		b.equal(must(s.Next(ctx, 1))[0].Value, 10)
 	}, func(c *logcluster.Config) { c.Timeout = 10 * time.Second })
 
+	scenario(t, "repeats the message during which its context ended", func(b *broker) {
+		s, _ := b.subscribe("0", "1")
+		loop, cancel := context.WithCancel(ctx)
+		defer cancel()
+		for range s.Messages(loop) {
+			cancel()
+		}
+		b.askNext(s)
+		b.accept(-1)
+	})
+
+	scenario(t, "sees a failure that another Flush has reported", func(b *broker) {
+		p := b.producer()
+		s, _ := b.subscribe("0", "1")
+		must(s.Next(ctx, 1))
+		p.Send(ctx, invalidRecord)
+		b.is(<-start(p.Close), logcluster.ErrInvalidRecord)
+		b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
+		must(s.Next(ctx, 1))
+		b.is(p.Flush(ctx), nil)
+	})
+
 	var tokens atomic.Int32
-	scenario(t, "renews an expired token once", func(b *broker) {
+	scenario(t, "outlasts a stale token", func(b *broker) {
 		s, f := b.subscribe()
 		f.end(refuse(logcluster.ErrAuthenticationFailed, 0))
 		c := b.expect("Subscribe", &pb.SubscribeRequest{})
 		b.equal(metadata.ValueFromIncomingContext(c.Context(), "authorization"), []string{"Bearer 3"})
 		c.end(refuse(logcluster.ErrAuthenticationFailed, 0))
-		b.is(errorOf(s.Next(ctx, 1)), logcluster.ErrAuthenticationFailed)
+		b.accept(-1, "0")
+		must(s.Next(ctx, 1))
+		b.work(1).jobs[0].finish(nil)
+		b.settle("0 ACKNOWLEDGE 0", done)
+		for range 2 {
+			b.expect("Receive", &pb.ReceiveRequest{}).end(refuse(logcluster.ErrAuthenticationFailed, 0))
+		}
 	}, func(c *logcluster.Config) {
 		c.Token = func(context.Context) (string, error) { return fmt.Sprint(tokens.Add(1)), nil }
 	})

@@ -40,6 +40,9 @@ type Handler[T any] func(context.Context, *Job[T]) error
 // undecodable job is rejected. The handler's context has the values of ctx, but is cancelled only
 // by [Client.Shutdown], or with the cause [ErrLeaseExpired] if the lease is lost. After that,
 // returning nil does not acknowledge the job.
+//
+// The acknowledgement waits for the sends that use the handler's context. If one fails, the job is
+// retried, unless [Result.Wait] has returned that failure to the handler.
 func Work[T any](ctx context.Context, client *Client, codec Codec[T], config WorkConfig, handler Handler[T]) error {
 	var mu monitor
 	var failure error

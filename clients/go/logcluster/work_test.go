@@ -110,6 +110,27 @@ func TestWork(t *testing.T) {
 		b.expectNone("Settle", time.Minute)
 	})
 
+	scenario(t, "acknowledges only if each send is stored or its failure was seen", func(b *broker) {
+		p, jobs := b.producer(), b.work(4).jobs
+		p.Send(jobs[0].ctx, invalidRecord)
+		b.is(errorOf(p.Send(jobs[1].ctx, invalidRecord).Wait(ctx)), logcluster.ErrInvalidRecord)
+		b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
+		b.is(p.Flush(jobs[0].ctx), logcluster.ErrInvalidRecord)
+		jobs[0].finish(nil)
+		b.settle("0 RETRY 0", done)
+		jobs[1].finish(nil)
+		b.settle("1 ACKNOWLEDGE 0", done)
+		for _, j := range jobs[2:] {
+			go p.Send(j.ctx, keyed("a")).Wait(ctx)
+			j.finish(nil)
+		}
+		b.expectNone("Settle", time.Millisecond)
+		b.expectSend("first", false, "a").reply(stored(0))
+		b.settle("2 ACKNOWLEDGE 0", done)
+		b.expectSend("next", false, "a").end(refuse("DiskFull", 0))
+		b.settle("3 RETRY 0", done)
+	})
+
 	scenario(t, "stops extending a settled job whose handler still runs", func(b *broker) {
 		j := b.work(1).jobs[0]
 		go j.Retry(ctx, time.Minute)

@@ -22,6 +22,7 @@ export async function connect(address: string, options: ClientOptions = {}): Pro
   const limits = { deadline, attemptMs: ATTEMPT_MS / 2, signal: options.signal };
   try {
     await connection.call(Authentication.whoAmI, () => ({}), limits);
+    connection.isRenewable = !!options.token;
     return new Client(connection);
   } catch (error) {
     connection.channel.lifetime.abort();

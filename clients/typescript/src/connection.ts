@@ -43,6 +43,11 @@ export class Connection {
   /** What closing the client has to run. */
   readonly closers = new Set<() => Promise<unknown>>();
   readonly transactionTokens: Buffer[] = [];
+  /** For each subscription, whether it took its current record before the failed send with this number. */
+  readonly inputs = new Set<(failure: number) => boolean>();
+  failures = 0;
+  /** A token has been accepted, so a refused one may only be stale. */
+  isRenewable = false;
   isClosed = false;
   channel: Channel;
   readonly #dial: () => Channel;
@@ -89,7 +94,8 @@ export class Connection {
         signal?.throwIfAborted();
         const error = toError(thrown);
         definite &&= error.definite;
-        if (!shouldRetry(error) || performance.now() >= deadline) throw toError(error, { definite });
+        const isStale = this.isRenewable && error.name === "AuthenticationFailed";
+        if (!(shouldRetry(error) || isStale) || performance.now() >= deadline) throw toError(error, { definite });
         // A slow link may need more time for a large message.
         if (performance.now() - startedAt > attemptMs / 2) attemptMs = Math.min(2 * attemptMs, 30_000);
         if (performance.now() >= warnAt) {

@@ -6,6 +6,7 @@ import type { Codec } from "./codecs.js";
 import { type Connection, remainingMs, WARNING_INTERVAL_MS } from "./connection.js";
 import { failure, LogClusterError, toError } from "./errors.js";
 import { encode, MiB, type RecordOptions, sizeOf } from "./records.js";
+import { currentSends } from "./sends.js";
 
 /** With `delayMs`, the record enters the topic that long after the call. */
 export type SendOptions = RecordOptions & { delayMs?: number | undefined };
@@ -35,6 +36,8 @@ export class Producer<T> {
   #error: LogClusterError | undefined;
   #failures = 0;
   #reportedFailures = 0;
+  /** The number of the latest failure among those of the client. */
+  #failedAt = 0;
   #warnAt = 0;
 
   /** @internal */
@@ -51,6 +54,11 @@ export class Producer<T> {
    * the client also report failures. A loop that does not await its sends must await {@link ready}.
    */
   send(value: T, options: SendOptions = {}): Promise<SendResult> {
+    const result = this.#enqueue(value, options);
+    return currentSends.getStore()?.track(result) ?? result;
+  }
+
+  #enqueue(value: T, options: SendOptions): Promise<SendResult> {
     // No flush will report this failure, so it is not marked as handled.
     if (this.#connection.isClosed) return Promise.reject(failure("ShuttingDown", "the client is closed"));
     this.#connection.closers.add(this.#closer);
@@ -72,7 +80,12 @@ export class Producer<T> {
     return this.#progress.until(() => this.#queuedBytes < 32 * MiB, signal);
   }
 
-  /** Waits for all earlier sends. Rejects if one has failed since the previous flush. The signal ends only the wait. */
+  /**
+   * Waits for all earlier sends. Rejects if one has failed since the previous flush. The signal ends only the wait.
+   *
+   * So that no caller hides a failure from another, it is repeated while a subscription is still at the record
+   * during which it occurred, and to the handler that made the send.
+   */
   async flush({ signal }: Abortable = {}): Promise<void> {
     const target = this.#completed + this.#queue.length;
     // Read before the wait, so that one flush cannot hide a failure from another.
@@ -80,7 +93,12 @@ export class Producer<T> {
     await this.#progress.until(() => this.#completed >= target, signal);
     this.#reportedFailures = this.#failures;
     if (this.#queue.length === 0) this.#connection.closers.delete(this.#closer);
-    if (this.#failures > reported) throw this.#error;
+    if (this.#failures > reported || this.#concernsInput()) throw this.#error;
+    currentSends.getStore()?.check();
+  }
+
+  #concernsInput(): boolean {
+    return [...this.#connection.inputs].some((isHeldSince) => isHeldSince(this.#failedAt));
   }
 
   async #drain(): Promise<void> {
@@ -129,7 +147,8 @@ export class Producer<T> {
   /** Keeps a failure for the next flush, and warns, because the application may neither await nor flush. */
   #report(error: LogClusterError): LogClusterError {
     // An unknown outcome matters more to the caller than a refusal.
-    if (this.#failures++ === this.#reportedFailures || !error.definite) this.#error = error;
+    if ((this.#failures++ === this.#reportedFailures && !this.#concernsInput()) || !error.definite) this.#error = error;
+    this.#failedAt = ++this.#connection.failures;
     if (performance.now() >= this.#warnAt) {
       this.#warnAt = performance.now() + WARNING_INTERVAL_MS;
       this.#connection.warn(`a send to ${this.topic} has failed`, error);

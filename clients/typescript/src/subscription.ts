@@ -13,7 +13,7 @@ import { type Output, transact } from "./transactions.js";
 /** How long closing the client waits for a loop, which may itself be waiting for that. */
 const LOOP_GRACE_MS = 5_000;
 
-/** `signal` ends the iteration without an error, after the current record. */
+/** `signal` ends the iteration without an error, after the current record, which it leaves unacknowledged. */
 export interface SubscribeOptions extends Abortable {
   /** Members of a group share the partitions. Without a group, nothing is committed. */
   group?: string | undefined;
@@ -36,6 +36,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   readonly #codec: Codec<T>;
   readonly #options: wire.SubscribeOptions;
   readonly #stop = new AbortController();
+  readonly #signal: AbortSignal | undefined;
   readonly #stopListener: Disposable | undefined;
   /** The latest stream, which may have ended. Absent only during `start`. */
   #stream!: Stream;
@@ -47,6 +48,8 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   #reopening: Promise<unknown> | undefined;
   /** Aborts when the latest loop has ended. */
   #loop: AbortController | undefined;
+  #failuresAtTake = Infinity;
+  readonly #isHeldSince = (failure: number) => this.#failuresAtTake < failure && this.#stream.current.length > 0;
   #reading = false;
   #hasAcknowledged = false;
   #closing: Promise<void> | undefined;
@@ -70,6 +73,8 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
     else if (typeof start === "bigint") this.#options.offset = int64("start", start);
     else if (start !== "earliest") throw failure("InvalidConfig", 'start is "earliest", "latest", a Date or a bigint');
     this.#stopListener = onAbort(signal, () => this.#stop.abort(signal?.reason));
+    this.#signal = signal;
+    connection.inputs.add(this.#isHeldSince);
     connection.closers.add(this.#closeAfterLoop);
   }
 
@@ -113,7 +118,9 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
     const hasRecords = () => this.#stream.buffer.length > 0;
     try {
       await (this.#transaction && abortable(this.#transaction, cancel));
-      if (this.#closing) return undefined;
+      // After an abort, the application may have abandoned its work.
+      if (this.#closing || this.#signal?.aborted) return undefined;
+      this.#withheld ||= !!cancel?.aborted && this.#stream.current.length > 0;
       if (this.#withheld) {
         this.#stream.end();
         this.#stream.current = [];
@@ -122,7 +129,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
       // Awaiting buffered records does not run the event loop, which keepalives and recalls need.
       if (performance.now() - this.#stream.tickedAt > 2 * TICK_MS) await setImmediate();
       while ((this.#reopening || !hasRecords()) && !signal.aborted && !cancel?.aborted) {
-        if (this.#stream.error && !shouldRetry(this.#stream.error)) throw this.#stream.error;
+        if (!this.#reopening && this.#stream.error && !shouldRetry(this.#stream.error)) throw this.#stream.error;
         // A stream that fails again at once stays in the retry loop, for its backoff and warnings.
         const isStable = () => hasRecords() || this.#stream.responses >= STABLE_RESPONSES;
         if (this.#stream.ended)
@@ -191,6 +198,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   #take(maxRecords: number): Message<T>[] {
     const { buffer } = this.#stream;
     const batch: Message<T>[] = [];
+    this.#failuresAtTake = this.#connection.failures;
     this.#transaction = undefined;
     try {
       for (const { position, record } of buffer.slice(0, maxRecords)) {
@@ -217,6 +225,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
 
   async #close(): Promise<void> {
     this.#stop.abort(failure("ShuttingDown", "the subscription is closed"));
+    this.#connection.inputs.delete(this.#isHeldSince);
     this.#stopListener?.[Symbol.dispose]();
     await this.#transaction;
     // With nothing to commit, leaving only saves the group a session timeout.

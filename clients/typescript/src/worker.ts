@@ -8,6 +8,7 @@ import { ATTEMPT_MS, type Connection } from "./connection.js";
 import { describe, failure, integer, toError } from "./errors.js";
 import { Lease } from "./lease.js";
 import { decode, type Message } from "./records.js";
+import { JobSends } from "./sends.js";
 
 const POLL_MS = 5_000;
 
@@ -23,7 +24,7 @@ export interface WorkOptions extends Abortable {
 
 /** A record of a queue. `deliveryCount` starts at 1. */
 export type Job<T> = Message<T> & Lease & { readonly deliveryCount: number };
-/** Returning acknowledges the job, and throwing retries it. A returned promise is awaited. */
+/** Returning acknowledges the job once its sends are stored. Throwing, or an unawaited send that fails, retries it. */
 export type Handler<T> = (job: Job<T>) => unknown;
 type Work<T> = WorkOptions & { topic: string; codec: Codec<T>; handler: Handler<T> };
 
@@ -45,7 +46,8 @@ export async function work<T>(connection: Connection, options: Work<T>): Promise
     let message, reason;
     try {
       message = decode(codec, topic, partition, record!);
-      await handler(Object.assign(lease, message, { deliveryCount }));
+      const job = Object.assign(lease, message, { deliveryCount });
+      await new JobSends().run(() => handler(job));
     } catch (error) {
       connection.warn(`${name} has failed`, error);
       reason = describe(error);

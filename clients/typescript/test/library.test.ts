@@ -168,7 +168,7 @@ describe("a producer", SUITE, () => {
 });
 
 describe("a subscription", SUITE, () => {
-  it("commits the current record after an abort, but not after break", async () => {
+  it("does not commit the current record after break or an abort", async () => {
     await using broker = await FakeBroker.start();
     for await (const { offset } of await broker.client.subscribe("t", string, GROUP)) if (offset === 1n) break;
     assert.equal(broker.stream.acknowledged, 0n);
@@ -176,7 +176,25 @@ describe("a subscription", SUITE, () => {
     for await (const { offset } of await broker.client.subscribe("t", string, { ...GROUP, signal: stop.signal })) {
       if (offset === 1n) stop.abort();
     }
-    assert.equal(broker.stream.acknowledged, 1n);
+    assert.equal(broker.stream.acknowledged, 0n);
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    await subscription.receive(1);
+    await assert.rejects(subscription.receive(1, stop));
+    assert.equal((await subscription.receive(1))?.[0]?.offset, 0n);
+  });
+
+  it("sees a failure that another flush or closing has reported", async () => {
+    await using broker = await FakeBroker.start();
+    const producer = broker.client.producer("u", json());
+    let other;
+    for await (const { offset } of await broker.client.subscribe("t", string, GROUP)) {
+      await producer.flush();
+      producer.send(undefined);
+      other = assert.rejects(offset === 0n ? producer.flush() : broker.client.close());
+      await sleep(1);
+      await assert.rejects(producer.flush(), { name: "InvalidRecord" });
+    }
+    await other;
   });
 
   it("answers a recall although the loop never waits for I/O", async () => {
@@ -193,16 +211,20 @@ describe("a subscription", SUITE, () => {
     assert.ok(expected < 1_000n);
   });
 
-  it("reopens once with a new token when its credentials expire", async () => {
+  it("outlasts a stale token", async () => {
     let tokens = 0;
     await using broker = await FakeBroker.start({ token: async () => `t${++tokens}` });
     broker.log = [];
     const subscription = await broker.client.subscribe("t", string);
     broker.streamRefusal = refusal("AuthenticationFailed");
     broker.stream.fail(broker.streamRefusal);
-    await assert.rejects(subscription.receive(), { name: "AuthenticationFailed" });
+    const recover = async () => {
+      while (broker.streams.length < 2) await sleep(1);
+      [broker.streamRefusal, broker.log] = [undefined, ["a"]];
+    };
+    await Promise.all([subscription.receive(), recover()]);
     assert.deepEqual(
-      broker.streams.flatMap(({ call }) => call.metadata.get("authorization")),
+      broker.streams.slice(0, 2).flatMap(({ call }) => call.metadata.get("authorization")),
       ["Bearer t2", "Bearer t3"],
     );
   });
@@ -396,6 +418,46 @@ describe("a worker", SUITE, () => {
     await workOnce(broker, 60_000, (job) => void job.transact([]));
     await workOnce(broker, 60_000, (job) => job.transact([]).catch(() => job.reject("no")));
     assert.deepEqual(broker.settled, ["RETRY DiskFull: refused", "REJECT no"]);
+  });
+
+  it("outlasts a stale token", async () => {
+    await using broker = await FakeBroker.start({ token: () => "t" });
+    broker.receive.fail(refusal("AuthenticationFailed"));
+    await workOnce(broker, 60_000, () => {});
+    assert.deepEqual(broker.settled, ["ACKNOWLEDGE"]);
+  });
+
+  it("acknowledges only if each send is stored or its failure was seen", async () => {
+    await using broker = await FakeBroker.start();
+    const [good, bad] = [broker.client.producer("u", json()), broker.client.producer("full", json())];
+    const { usual } = broker.send;
+    broker.send.usual = (request) => (request.topic === "full" ? Promise.reject(refusal("DiskFull")) : usual(request));
+    const retried: Handler<string>[] = [
+      () => void bad.send(1),
+      () => void bad.send(undefined),
+      () => Promise.race([bad.send(1), null]),
+      () => void good.send(1).then(() => void bad.send(1)),
+      (job) => {
+        bad.send(1);
+        return bad
+          .flush()
+          .catch(() => bad.flush())
+          .then(job.ack);
+      },
+    ];
+    const fallback = (value: unknown) => async () => {
+      try {
+        await bad.send(value);
+      } catch {
+        good.send(1);
+      }
+    };
+    for (const handler of [...retried, fallback(1), fallback(undefined)]) await workOnce(broker, 60_000, handler);
+    await assert.rejects(bad.flush());
+    assert.deepEqual(
+      broker.settled.map((each) => each.split(" ")[0]),
+      [...retried.map(() => "RETRY"), "ACKNOWLEDGE", "ACKNOWLEDGE"],
+    );
   });
 
   it("lets a running handler send while the client closes", async () => {

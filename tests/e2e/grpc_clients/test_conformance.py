@@ -452,11 +452,12 @@ async def test_an_undecodable_record_is_reported_and_skipped_only_on_request(sce
 
 
 @scenario
-async def test_close_commits_after_a_cancelled_wait(scene):
+async def test_close_leaves_the_group_after_a_cancelled_wait(scene):
     await scene.create(b"0")
     member = await scene.member()
     await read(member, 1)
     waiting = member.start("next")
+    await eventually(scene.committed, 1)  # A read that is cancelled before it starts acknowledges nothing.
     assert await is_waiting(waiting)
     await waiting.ask("cancel")
     with suppress(LibraryError):

@@ -1,6 +1,7 @@
 """The Go library passes its unit tests, which run against a fake broker in virtual time, and Go's own checks."""
 
 import re
+import shutil
 import subprocess
 import sys
 
@@ -28,6 +29,15 @@ def test_unit_tests_pass():
 
 def test_sources_are_formatted():
     assert not run("gofmt", "-l", LIBRARY, f"{DRIVERS}/go", "examples/orders/go", "bench/messaging_load", cwd=ROOT)
+
+
+def test_package_version_changes_with_the_sources(tmp_path):
+    source = shutil.copytree(LIBRARY.parent, tmp_path / "clients/go")
+    package = [sys.executable, source / "package", tmp_path / "proxy"]
+    first = subprocess.check_output(package)
+    assert subprocess.check_output(package) == first
+    (source / "logcluster/codec.go").write_text("package logcluster")
+    assert first != subprocess.check_output(package) == next(tmp_path.rglob("list")).read_bytes()
 
 
 def test_error_names_and_codes_are_those_of_the_broker():
