@@ -9,6 +9,7 @@ CONNECTION_CLOSED: Final = "connection_closed"
 """The peer closed or reset a new connection, or responded in another protocol."""
 CONNECTION_TIMED_OUT: Final = "connection_timed_out"
 NO_CREDENTIALS: Final = "no_credentials"
+TOKEN_EXPIRED: Final = "token_expired"
 WRONG_QUOTA_ENTITY: Final = "wrong_quota_entity"
 
 

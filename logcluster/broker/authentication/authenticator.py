@@ -26,6 +26,7 @@ from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights import scram
 from logcluster.model import errors
 from logcluster.model.caller import ANONYMOUS, NODE_USER, Caller
+from logcluster.model.error_reasons import TOKEN_EXPIRED
 from logcluster.model.rights import ANY, ScramVerifier, User
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -180,7 +181,9 @@ class Authenticator:
             if identity.principal in RESERVED:
                 raise errors.AuthenticationFailed("the token's principal is a reserved name", hint="")
         except errors.AuthenticationFailed as error:
-            self._attempts.failed(peer.address, "", self._clock.monotonic_ms())
+            # Its signature is not checked, so it is no guess. It must not lock out others behind a load balancer.
+            if error.facts.get("reason") != TOKEN_EXPIRED:
+                self._attempts.failed(peer.address, "", self._clock.monotonic_ms())
             self._log.failed(peer, "", error.message)
             raise
         self._attempts.succeeded(peer.address, "", self._clock.monotonic_ms())

@@ -16,6 +16,7 @@ import jwt
 from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.authentication.issuer_keys import ALGORITHMS, IssuerKeys, is_url, read_keys
 from logcluster.config.sections import SecuritySection
+from logcluster.model.error_reasons import TOKEN_EXPIRED
 from logcluster.model.errors import AuthenticationFailed, InvalidRequest, UnacceptableCredential
 from logcluster.model.rights_checks import check_role, check_user_name
 from logcluster.runtime.clock import Clock
@@ -95,7 +96,9 @@ class OidcTokens:
                 raise AuthenticationFailed(f"the token's claim {name!r} is not a timestamp")
         ends_s = int(times["exp"]) + LEEWAY_S
         if ends_s <= now_s:
-            raise AuthenticationFailed("the token has expired", hint="request a new token from the issuer")
+            raise AuthenticationFailed(
+                "the token has expired", hint="request a new token from the issuer", reason=TOKEN_EXPIRED
+            )
         if times.get("nbf", 0) - LEEWAY_S > now_s:
             raise AuthenticationFailed(
                 "the token is not valid yet", hint="check that the clocks of the issuer and the broker are synchronized"

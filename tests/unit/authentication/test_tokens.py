@@ -307,8 +307,9 @@ async def test_the_authenticator_remembers_a_token_until_it_ends(issuer: Issuer)
     assert world.judge.is_current(identity)
     clock.ms = world.clock.ms = (NOW_S + 60 + LEEWAY_S) * 1000
     assert not world.judge.is_current(identity)
-    with pytest.raises(errors.AuthenticationFailed, match="expired"):
-        await world.judge.verify_token(token, AWAY_TLS)
+    for _ in range(100):  # its retries must not lock out the other clients of its address
+        with pytest.raises(errors.AuthenticationFailed, match="expired"):
+            await world.judge.verify_token(token, AWAY_TLS)
 
 
 async def test_the_checks_of_a_node_tell_whether_it_gets_the_keys(issuer: Issuer) -> None:
