@@ -3,7 +3,6 @@
 //
 // [Connect] returns a [Client]. With it, [NewProducer] writes to a topic, [Subscribe] reads topics,
 // [Work] processes a queue, and [Subscription.Transact] writes results and acknowledges their inputs
-// atomically. A [Codec] converts values to and from bytes.
 //
 // Every call reconnects and retries when a broker fails, and a retry stores nothing twice. An
 // error is an [*Error], or the error of the call's context. Test for both with [errors.Is].
@@ -19,7 +18,6 @@ import (
 	"net"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -58,10 +56,8 @@ type Client struct {
 	ctx        context.Context // ends all requests
 	abort      context.CancelFunc
 	close      func() error
-	idleTokens chan []byte  // for transactions
-	renewable  bool         // a token has been accepted, so a refused one may only be stale
-	failures   atomic.Int64 // counts failed sends, and so orders them relative to reads
-	inputs     sync.Map     // the keys point to each subscription's takenAt
+	idleTokens chan []byte // for transactions
+	renewable  bool        // a token has been accepted, so a refused one may only be stale
 
 	mu        sync.Mutex
 	addresses []string         // the first one is dialed next
@@ -147,16 +143,6 @@ func (c *Client) track(closers *list.List, closer func() error) func() error {
 	defer c.mu.Unlock()
 	entry = closers.PushBack(once)
 	return once
-}
-
-// holdsInputFrom reports whether a subscription's current message was taken before a failure.
-func (c *Client) holdsInputFrom(failure int64) bool {
-	for takenAt := range c.inputs.Range {
-		if at := takenAt.(*atomic.Int64).Load(); at > 0 && at <= failure {
-			return true
-		}
-	}
-	return false
 }
 
 func (c *Client) disconnect() {

@@ -39,7 +39,6 @@ type Producer[T any] struct {
 	failed   int
 	reported int   // how many of the failed records Flush has reported
 	failure  error // why the others have failed
-	failedAt int64 // Client.failures after the latest one
 }
 
 // A Result is the future outcome of [Producer.Send].
@@ -90,7 +89,7 @@ func NewProducer[T any](ctx context.Context, client *Client, topic string, codec
 // Send copies a record into the buffer. It blocks only while the buffer is full, and ctx applies
 // only to that wait. Each partition stores its records in the order of the calls.
 //
-// The result may be ignored, because [Producer.Flush] and [Producer.Close] also report failures.
+// Wait for the result, or flush, before a subscription's loop or Ack acknowledges the record's input.
 func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 	encoded, size, err := p.codec.encode(record)
 	result := &Result{mu: &p.mu, job: sendsOf(ctx), size: size}
@@ -123,9 +122,9 @@ func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
 // Flush waits for the records sent so far. It returns an error if any record has failed since the
 // previous Flush. That error is definite only if none of the failed records can have been stored.
 //
-// So that no caller hides a failure from another, Flush repeats it while a subscription is still at
-// the message during which it occurred, and to the handler that made the send.
-func (p *Producer[T]) Flush(ctx context.Context) error {
+// Callers that share a producer must use [Result.Wait], because each failure is reported once.
+// A handler's Flush also reports the handler's own failures that it has not yet received.
+func (p *Producer[T]) Flush(ctx context.Context) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	reported := p.reported // read first, so that concurrent calls all report a failure
@@ -135,11 +134,9 @@ func (p *Producer[T]) Flush(ctx context.Context) error {
 		}
 	}
 	if p.reported = p.failed; p.failed > reported {
-		return fmt.Errorf("%d of the records for %s failed: %w", p.failed-reported, p.topic, p.failure)
-	} else if p.client.holdsInputFrom(p.failedAt) {
-		return p.failure
+		err = fmt.Errorf("%d of the records for %s failed: %w", p.failed-reported, p.topic, p.failure)
 	}
-	return sendsOf(ctx).failure()
+	return sendsOf(ctx).report(&p.mu, err)
 }
 
 // Close refuses further records, and flushes. To limit the wait, use [Client.Shutdown].
@@ -148,11 +145,10 @@ func (p *Producer[T]) Close() error { return errors.Join(p.close(), p.flush()) }
 func (p *Producer[T]) flush() error { return p.Flush(context.Background()) }
 
 func (p *Producer[T]) noteFailure(err error) {
-	if e, ok := err.(*Error); p.failed == p.reported && !p.client.holdsInputFrom(p.failedAt) || ok && !e.Definite {
+	if e, ok := err.(*Error); p.failed == p.reported || ok && !e.Definite {
 		p.failure = err
 	}
 	p.failed++
-	p.failedAt = p.client.failures.Add(1)
 }
 
 func (p *Producer[T]) open(ctx context.Context) error {

@@ -3,13 +3,14 @@ package logcluster
 import (
 	"cmp"
 	"context"
+	"errors"
 )
 
 // jobSends tracks the sends that use a handler's context, in which it is stored under sendsKey.
 type jobSends struct {
 	monitor
 	pending  int
-	unseen   map[*Result]error // failures that Wait has not returned to the running handler
+	unseen   map[*Result]error // failures that the running handler has not received
 	returned bool
 }
 
@@ -35,12 +36,19 @@ func (s *jobSends) complete(r *Result) {
 	})
 }
 
-// failure returns an unseen failure, preferably one with an unknown outcome.
-func (s *jobSends) failure() (err error) {
+// report returns an unseen failure of a producer (nil for any), or else err. An unknown outcome takes
+// precedence. A running handler has then seen all of that producer's failures.
+func (s *jobSends) report(producer *monitor, err error) error {
 	s.change(func() {
-		for _, err = range s.unseen {
-			if e, ok := err.(*Error); ok && !e.Definite {
-				return
+		for r, failure := range s.unseen {
+			if producer != nil && r.mu != producer {
+				continue
+			}
+			if e, ok := errors.AsType[*Error](err); !ok || e.Definite {
+				err = failure
+			}
+			if !s.returned {
+				delete(s.unseen, r)
 			}
 		}
 	})
@@ -55,5 +63,5 @@ func (s *jobSends) finish(ctx context.Context, err error) error {
 			err = s.await(ctx, func() bool { return s.pending == 0 })
 		}
 	})
-	return cmp.Or(err, s.failure())
+	return cmp.Or(err, s.report(nil, nil))
 }

@@ -55,7 +55,6 @@ type Subscription[T any] struct {
 	options *pb.SubscribeOptions
 	close   func() error
 	reading atomic.Bool
-	takenAt atomic.Int64  // Client.failures + 1 when the current message was taken; 0 if there is none
 	urgent  chan struct{} // makes the stream send without waiting for its timer
 
 	mu                monitor
@@ -109,16 +108,13 @@ func Subscribe[T any](ctx context.Context, c *Client, codec Codec[T], cfg Subscr
 		stop()
 		return nil, cmp.Or(err, s.err)
 	}
-	c.inputs.Store(&s.takenAt, nil)
-	s.close = c.track(&c.readers, func() error {
-		defer c.inputs.Delete(&s.takenAt)
-		return s.leave(stop)
-	})
+	s.close = c.track(&c.readers, func() error { return s.leave(stop) })
 	return s, nil
 }
 
 // Messages iterates until ctx ends or the subscription is closed, neither of which yields an error.
-// If ctx ends during a message, that message is not acknowledged. A later loop receives it again.
+// If ctx ends during a message, that message is not acknowledged. A later loop receives it again,
+// so call [Subscription.Ack] after each message if ctx has a deadline.
 //
 // An error ends the iteration, with one exception: [ErrUndecodableRecord] comes with its message,
 // and the iteration continues if the loop's body skips that message with [Subscription.Ack].
@@ -142,7 +138,6 @@ func (s *Subscription[T]) Batches(ctx context.Context, limit int) iter.Seq2[[]Me
 			return
 		}
 		defer s.reading.Store(false)
-		defer s.takenAt.Store(0)
 		s.mu.update(func() { s.looping = true })
 		defer s.mu.update(func() { s.looping, s.withheld = false, true }) // after a break or a panic
 		for more := true; more; {
@@ -234,7 +229,6 @@ func (s *Subscription[T]) next(ctx context.Context, limit int) (batch []Message[
 		}
 	}
 	s.current, s.buffer, s.withheld = s.buffer[:len(batch)], s.buffer[len(batch):], err != nil
-	s.takenAt.Store(s.client.failures.Load() + 1)
 	return batch, err
 }
 
@@ -263,7 +257,6 @@ func (s *Subscription[T]) acknowledge() {
 	}
 	clear(s.current) // frees the records
 	s.current = nil
-	s.takenAt.Store(0)
 }
 
 func (s *Subscription[T]) sendSoon() {

@@ -163,15 +163,16 @@ func TestSubscription(t *testing.T) {
 		b.accept(-1)
 	})
 
-	scenario(t, "sees a failure that another Flush has reported", func(b *broker) {
+	scenario(t, "sees a failed send once, even while the client closes", func(b *broker) {
 		p := b.producer()
-		s, _ := b.subscribe("0", "1")
-		must(s.Next(ctx, 1))
-		p.Send(ctx, invalidRecord)
-		b.is(<-start(p.Close), logcluster.ErrInvalidRecord)
-		b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
-		must(s.Next(ctx, 1))
-		b.is(p.Flush(ctx), nil)
+		s, _ := b.subscribe("0")
+		for range s.Messages(ctx) {
+			p.Send(ctx, invalidRecord)
+			go b.client.Close()
+			synctest.Wait()
+			b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
+			b.is(p.Flush(ctx), nil)
+		}
 	})
 
 	var tokens atomic.Int32

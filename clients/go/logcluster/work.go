@@ -42,7 +42,7 @@ type Handler[T any] func(context.Context, *Job[T]) error
 // returning nil does not acknowledge the job.
 //
 // The acknowledgement waits for the sends that use the handler's context. If one fails, the job is
-// retried, unless [Result.Wait] has returned that failure to the handler.
+// retried, unless [Result.Wait] or [Producer.Flush] has returned that failure to the handler.
 func Work[T any](ctx context.Context, client *Client, codec Codec[T], config WorkConfig, handler Handler[T]) error {
 	var mu monitor
 	var failure error

@@ -114,8 +114,7 @@ func TestWork(t *testing.T) {
 		p, jobs := b.producer(), b.work(4).jobs
 		p.Send(jobs[0].ctx, invalidRecord)
 		b.is(errorOf(p.Send(jobs[1].ctx, invalidRecord).Wait(ctx)), logcluster.ErrInvalidRecord)
-		b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
-		b.is(p.Flush(jobs[0].ctx), logcluster.ErrInvalidRecord)
+		b.is(b.producer().Flush(jobs[0].ctx), nil)
 		jobs[0].finish(nil)
 		b.settle("0 RETRY 0", done)
 		jobs[1].finish(nil)
@@ -129,6 +128,18 @@ func TestWork(t *testing.T) {
 		b.settle("2 ACKNOWLEDGE 0", done)
 		b.expectSend("next", false, "a").end(refuse("DiskFull", 0))
 		b.settle("3 RETRY 0", done)
+	})
+
+	scenario(t, "reports a handler's failure to its Flush once", func(b *broker) {
+		p, j := b.producer(), b.work(1).jobs[0]
+		p.Send(j.ctx, invalidRecord)
+		b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
+		b.is(p.Flush(j.ctx), logcluster.ErrInvalidRecord)
+		p.Send(j.ctx, invalidRecord)
+		b.is(p.Flush(j.ctx), logcluster.ErrInvalidRecord)
+		b.is(p.Flush(j.ctx), nil)
+		j.finish(nil)
+		b.settle("0 ACKNOWLEDGE 0", done)
 	})
 
 	scenario(t, "stops extending a settled job whose handler still runs", func(b *broker) {

@@ -43,9 +43,6 @@ export class Connection {
   /** What closing the client has to run. */
   readonly closers = new Set<() => Promise<unknown>>();
   readonly transactionTokens: Buffer[] = [];
-  /** For each subscription, whether it took its current record before the failed send with this number. */
-  readonly inputs = new Set<(failure: number) => boolean>();
-  failures = 0;
   /** A token has been accepted, so a refused one may only be stale. */
   isRenewable = false;
   isClosed = false;

@@ -23,7 +23,8 @@ export class Producer<T> {
   readonly #connection: Connection;
   readonly #codec: Codec<T>;
   readonly #progress = new Condition();
-  readonly #closer = () => this.flush();
+  /** While loops can still run, closing leaves failures to their own flushes. */
+  readonly #closer = () => (this.#connection.isClosed ? this.flush() : this.#wait());
   /** Starts with the records of the call in flight. */
   readonly #queue: Queued[] = [];
   #queuedBytes = 0;
@@ -36,8 +37,6 @@ export class Producer<T> {
   #error: LogClusterError | undefined;
   #failures = 0;
   #reportedFailures = 0;
-  /** The number of the latest failure among those of the client. */
-  #failedAt = 0;
   #warnAt = 0;
 
   /** @internal */
@@ -50,12 +49,12 @@ export class Producer<T> {
   /**
    * Queues a copy of the record, and resolves when all in-sync replicas have it.
    *
-   * Records are stored in the order of the calls. Awaiting is optional, because {@link flush} and closing
-   * the client also report failures. A loop that does not await its sends must await {@link ready}.
+   * Records are stored in the order of the calls. Await the send, or {@link flush}, before a subscription's loop
+   * or `ack` acknowledges its input. A loop that does not await its sends must await {@link ready}.
    */
   send(value: T, options: SendOptions = {}): Promise<SendResult> {
     const result = this.#enqueue(value, options);
-    return currentSends.getStore()?.track(result) ?? result;
+    return currentSends.getStore()?.track(this, result) ?? result;
   }
 
   #enqueue(value: T, options: SendOptions): Promise<SendResult> {
@@ -83,22 +82,23 @@ export class Producer<T> {
   /**
    * Waits for all earlier sends. Rejects if one has failed since the previous flush. The signal ends only the wait.
    *
-   * So that no caller hides a failure from another, it is repeated while a subscription is still at the record
-   * during which it occurred, and to the handler that made the send.
+   * Callers that share a producer must await their own sends, because each failure is reported once.
+   * A handler's flush also reports the handler's own failures that it has not yet received.
    */
   async flush({ signal }: Abortable = {}): Promise<void> {
-    const target = this.#completed + this.#queue.length;
-    // Read before the wait, so that one flush cannot hide a failure from another.
+    // Read before the wait, so that concurrent flushes all report a failure.
     const reported = this.#reportedFailures;
-    await this.#progress.until(() => this.#completed >= target, signal);
+    await this.#wait(signal);
     this.#reportedFailures = this.#failures;
     if (this.#queue.length === 0) this.#connection.closers.delete(this.#closer);
-    if (this.#failures > reported || this.#concernsInput()) throw this.#error;
-    currentSends.getStore()?.check();
+    const error = this.#failures > reported ? this.#error : undefined;
+    currentSends.getStore()?.report(this, error);
+    if (error) throw error;
   }
 
-  #concernsInput(): boolean {
-    return [...this.#connection.inputs].some((isHeldSince) => isHeldSince(this.#failedAt));
+  #wait(signal?: AbortSignal): Promise<void> {
+    const target = this.#completed + this.#queue.length;
+    return this.#progress.until(() => this.#completed >= target, signal);
   }
 
   async #drain(): Promise<void> {
@@ -147,8 +147,7 @@ export class Producer<T> {
   /** Keeps a failure for the next flush, and warns, because the application may neither await nor flush. */
   #report(error: LogClusterError): LogClusterError {
     // An unknown outcome matters more to the caller than a refusal.
-    if ((this.#failures++ === this.#reportedFailures && !this.#concernsInput()) || !error.definite) this.#error = error;
-    this.#failedAt = ++this.#connection.failures;
+    if (this.#failures++ === this.#reportedFailures || !error.definite) this.#error = error;
     if (performance.now() >= this.#warnAt) {
       this.#warnAt = performance.now() + WARNING_INTERVAL_MS;
       this.#connection.warn(`a send to ${this.topic} has failed`, error);

@@ -13,12 +13,18 @@ class Watched<T> extends Promise<T> {
     this.onAwait();
     return super.then(resolved, rejected);
   };
+  /** Adding a callback, as for logging, is not awaiting. */
+  override catch: Promise<T>["catch"] = (rejected) => watch(super.then(undefined, rejected), this.onAwait);
+}
+
+function watch<T>(promise: Promise<T>, onAwait: () => void): Promise<T> {
+  return Object.assign(new Watched<T>((resolve, reject) => promise.then(resolve, reject)), { onAwait });
 }
 
 /** The sends of one job's handler. */
 export class JobSends {
   readonly #pending = new Set<Promise<unknown>>();
-  readonly #unseen = new Map<Promise<unknown>, LogClusterError>();
+  readonly #unseen = new Map<Promise<unknown>, { producer: object; error: LogClusterError }>();
   #state: "running" | "returned" | "finished" = "running";
 
   /** Calls the handler, waits for its sends, and rejects if one has failed without the handler seeing it. */
@@ -28,27 +34,31 @@ export class JobSends {
       this.#state = "returned";
       // The callbacks of one send can start another.
       while (this.#pending.size > 0) await Promise.all(this.#pending).then(() => setImmediate());
-      this.check();
+      this.report();
     } finally {
       this.#state = "finished"; // Timers that the handler has started keep its context.
     }
   }
 
-  /** Throws an unseen failure, preferably one with an unknown outcome. */
-  check(): void {
-    const errors = [...this.#unseen.values()];
-    if (errors[0] && this.#state !== "finished") throw errors.find(({ definite }) => !definite) ?? errors[0];
+  /** Throws an unseen failure of the producer, or of any, or else `error`. An unknown outcome takes precedence. */
+  report(producer?: object, error?: LogClusterError): void {
+    if (this.#state === "finished") return;
+    for (const [send, failure] of this.#unseen) {
+      if (producer && failure.producer !== producer) continue;
+      if (!error || error.definite) error = failure.error;
+      if (this.#state === "running") this.#unseen.delete(send);
+    }
+    if (error) throw error;
   }
 
-  track<T>(send: Promise<T>): Promise<T> {
+  track<T>(producer: object, send: Promise<T>): Promise<T> {
     if (this.#state === "finished") return send;
     const done: Promise<unknown> = send
-      .catch((error) => this.#unseen.set(send, error))
+      .catch((error) => this.#unseen.set(send, { producer, error }))
       .then(() => this.#pending.delete(done));
     this.#pending.add(done);
-    const watched = new Watched<T>((resolve, reject) => send.then(resolve, reject));
+    const watched = watch(send, () => void send.catch(() => this.#state === "running" && this.#unseen.delete(send)));
     watched.catch(ignore);
-    watched.onAwait = () => void send.catch(() => this.#state === "running" && this.#unseen.delete(send));
     return watched;
   }
 }

@@ -48,8 +48,6 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   #reopening: Promise<unknown> | undefined;
   /** Aborts when the latest loop has ended. */
   #loop: AbortController | undefined;
-  #failuresAtTake = Infinity;
-  readonly #isHeldSince = (failure: number) => this.#failuresAtTake < failure && this.#stream.current.length > 0;
   #reading = false;
   #hasAcknowledged = false;
   #closing: Promise<void> | undefined;
@@ -74,7 +72,6 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
     else if (start !== "earliest") throw failure("InvalidConfig", 'start is "earliest", "latest", a Date or a bigint');
     this.#stopListener = onAbort(signal, () => this.#stop.abort(signal?.reason));
     this.#signal = signal;
-    connection.inputs.add(this.#isHeldSince);
     connection.closers.add(this.#closeAfterLoop);
   }
 
@@ -198,7 +195,6 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
   #take(maxRecords: number): Message<T>[] {
     const { buffer } = this.#stream;
     const batch: Message<T>[] = [];
-    this.#failuresAtTake = this.#connection.failures;
     this.#transaction = undefined;
     try {
       for (const { position, record } of buffer.slice(0, maxRecords)) {
@@ -225,7 +221,6 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
 
   async #close(): Promise<void> {
     this.#stop.abort(failure("ShuttingDown", "the subscription is closed"));
-    this.#connection.inputs.delete(this.#isHeldSince);
     this.#stopListener?.[Symbol.dispose]();
     await this.#transaction;
     // With nothing to commit, leaving only saves the group a session timeout.

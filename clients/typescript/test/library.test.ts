@@ -1,4 +1,5 @@
 // Cases that the conformance suite cannot provoke with real brokers.
+import { AsyncResource } from "node:async_hooks";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
@@ -183,18 +184,18 @@ describe("a subscription", SUITE, () => {
     assert.equal((await subscription.receive(1))?.[0]?.offset, 0n);
   });
 
-  it("sees a failure that another flush or closing has reported", async () => {
+  it("sees a failed send once, even while the client closes", async () => {
     await using broker = await FakeBroker.start();
     const producer = broker.client.producer("u", json());
-    let other;
+    let closing;
     for await (const { offset } of await broker.client.subscribe("t", string, GROUP)) {
-      await producer.flush();
       producer.send(undefined);
-      other = assert.rejects(offset === 0n ? producer.flush() : broker.client.close());
+      if (offset === 1n) closing = broker.client.close();
       await sleep(1);
       await assert.rejects(producer.flush(), { name: "InvalidRecord" });
+      await producer.flush();
     }
-    await other;
+    await closing;
   });
 
   it("answers a recall although the loop never waits for I/O", async () => {
@@ -437,14 +438,16 @@ describe("a worker", SUITE, () => {
       () => void bad.send(undefined),
       () => Promise.race([bad.send(1), null]),
       () => void good.send(1).then(() => void bad.send(1)),
-      (job) => {
-        bad.send(1);
-        return bad
-          .flush()
-          .catch(() => bad.flush())
-          .then(job.ack);
-      },
+      () => (bad.send(undefined), good.flush().catch(() => {})),
+      () => (bad.send(undefined).catch(() => {}), sleep(1)),
     ];
+    const flushElsewhere = AsyncResource.bind(() => bad.flush());
+    const flushing = (isSecond: boolean) => async () => {
+      bad.send(1);
+      if (isSecond) await assert.rejects(flushElsewhere());
+      await assert.rejects(bad.flush());
+      await bad.flush();
+    };
     const fallback = (value: unknown) => async () => {
       try {
         await bad.send(value);
@@ -452,11 +455,12 @@ describe("a worker", SUITE, () => {
         good.send(1);
       }
     };
-    for (const handler of [...retried, fallback(1), fallback(undefined)]) await workOnce(broker, 60_000, handler);
+    const seen = [flushing(false), flushing(true), fallback(1), fallback(undefined), () => bad.send(1).catch(() => {})];
+    for (const handler of [...retried, ...seen]) await workOnce(broker, 60_000, handler);
     await assert.rejects(bad.flush());
     assert.deepEqual(
       broker.settled.map((each) => each.split(" ")[0]),
-      [...retried.map(() => "RETRY"), "ACKNOWLEDGE", "ACKNOWLEDGE"],
+      [...retried.map(() => "RETRY"), ...seen.map(() => "ACKNOWLEDGE")],
     );
   });
 
