@@ -71,6 +71,7 @@ class Sending:
         is_last_attempt = 0 < request.timeout_ms <= timeout_ms + _RESPONSE_MS
         timeout_ms -= min(_RESPONSE_MS, timeout_ms // 4)
         deadline_ms = backend.clock.monotonic_ms() + min(timeout_ms, max(0, request.timeout_ms) or timeout_ms)
+        backend.access.check(caller, Operation.WRITE_TOPIC, request.topic)
         check_count(len(request.records))
         token = decode_token(request.token)
         # A deposed leader would report a gap in the sequences, and fewer partitions would move keys back.

@@ -33,9 +33,9 @@ NAMES = {ResourceType.TOPIC: TOPIC, ResourceType.GROUP: GROUP, ResourceType.TRAN
 OF_CLIENTS = [
     path
     for path, operation in OPERATIONS.items()
-    if operation is not Operation.ACT_AS_NODE and not path.endswith("Stream")
+    if operation is not Operation.ACT_AS_NODE and not path.endswith(("Stream", "/Subscribe"))
 ]
-"""The two data streams exist only on the gRPC port; test_grpc_data_streams.py tests their rights."""
+"""Those streams have their own handlers; test_grpc_data_streams.py and test_subscribe.py test their rights."""
 OF_NODES = [path for path, operation in OPERATIONS.items() if operation is Operation.ACT_AS_NODE]
 BATCH = build_batch([(1, b"key", b"value", ())])
 READ_TOPIC = AclOperation.READ, ResourceType.TOPIC
@@ -100,6 +100,10 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "ResetQueue": {**IN_GROUP, **IN_ORDERS},
     **{name: {**IN_GROUP, "topic": TOPIC} for name in ("ReceiveLeases", "DeleteLeases", "ChangeLeases")},
     "AppendOnce": IN_ORDERS,
+    **{name: {"topic": TOPIC} for name in ("OpenProducer", "Send")},
+    **{name: {**IN_GROUP, "topic": TOPIC} for name in ("Receive", "Settle")},
+    # The record is refused after all permissions are checked. This node has no credentials for calls to itself.
+    "Transact": {"transactional_id_prefix": ID, "outputs": [{"topic": TOPIC, "records": [{"deliver_at_ms": 1}]}]},
     "CreateRecurringSchedule": {"name": "nightly", "cron": "@daily", "topic": TOPIC},
     "DescribeRecurringSchedule": {"name": "nightly"},
     "DeleteRecurringSchedule": {"name": "nightly"},
@@ -137,6 +141,9 @@ MORE: dict[str, list[tuple[AclOperation, ResourceType]]] = {
     "ReceiveLeases": [READ_TOPIC],
     "DeleteLeases": [READ_TOPIC],
     "ChangeLeases": [READ_TOPIC],
+    **{name: [(AclOperation.WRITE, ResourceType.TOPIC)] for name in ("OpenProducer", "Send")},
+    **{name: [READ_TOPIC, (AclOperation.READ, ResourceType.GROUP)] for name in ("Receive", "Settle")},
+    "Transact": [(AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID), (AclOperation.WRITE, ResourceType.TOPIC)],
     "CountQueues": [(AclOperation.DESCRIBE, ResourceType.TOPIC)],
     "DeclareExchange": [(AclOperation.DESCRIBE, ResourceType.TOPIC)],  # it exists
     "DeclareNamedQueue": [(AclOperation.DESCRIBE, ResourceType.TOPIC)],
@@ -189,9 +196,9 @@ def resource_of(path: str, kind: ResourceType) -> str:
 def case_of(path: str) -> Case:
     method = path.rpartition("/")[2]
     needs = list(NEEDS.get(OPERATIONS[path], ()))[-1:] + MORE.get(method, [])
+    pattern = PatternType.PREFIXED if method == "Transact" else PatternType.LITERAL  # its ID has a random suffix
     rights = [
-        Acl("", "*", Permission.ALLOW, operation, kind, PatternType.LITERAL, resource_of(path, kind))
-        for operation, kind in needs
+        Acl("", "*", Permission.ALLOW, operation, kind, pattern, resource_of(path, kind)) for operation, kind in needs
     ]
     return Case(path, tuple(rights))
 
