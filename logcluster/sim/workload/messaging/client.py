@@ -150,6 +150,14 @@ class MessagingClient:
         return list((await self.call("Settle", pb.SettleRequest(group=group, topic=topic, actions=actions))).outcomes)
 
 
+def _error_of(failure: pb.SendFailure) -> LogClusterError:
+    """A refusal after an attempt without a result is not definite, which its class cannot express."""
+    error = error_from_detail(failure.error)
+    if type(error).__name__ != failure.error.name:
+        return errors.RequestTimedOut(f"an attempt had no result, and the last one: {failure.error.name}")
+    return error
+
+
 class Stored(NamedTuple):
     """Where a record is. The offset of a delayed record is -1."""
 
