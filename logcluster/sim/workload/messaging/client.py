@@ -36,7 +36,7 @@ def is_retriable(error: LogClusterError) -> bool:
 def _error_of(detail: ErrorDetail) -> LogClusterError:
     """A Python error is definite by its class, so one that follows an unknown outcome becomes a timeout."""
     error = error_from_detail(detail)
-    if detail.retriable and not error.retriable:
+    if type(error).__name__ != detail.name:
         return errors.RequestTimedOut(f"{detail.name}: {detail.message}")
     return error
 
@@ -148,14 +148,6 @@ class MessagingClient:
     async def settle(self, group: str, topic: str, actions: Iterable[pb.ReceiptAction]) -> list[int]:
         """Return the ReceiptOutcome of each action."""
         return list((await self.call("Settle", pb.SettleRequest(group=group, topic=topic, actions=actions))).outcomes)
-
-
-def _error_of(failure: pb.SendFailure) -> LogClusterError:
-    """A refusal after an attempt without a result is not definite, which its class cannot express."""
-    error = error_from_detail(failure.error)
-    if type(error).__name__ != failure.error.name:
-        return errors.RequestTimedOut(f"an attempt had no result, and the last one: {failure.error.name}")
-    return error
 
 
 class Stored(NamedTuple):
