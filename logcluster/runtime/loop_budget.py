@@ -20,6 +20,8 @@ PARTITIONS_PER_TURN: Final = 256
 """The partitions of one request to process per turn, when each takes tens of microseconds."""
 TURN_COST_MAX: Final = 6_000
 """The budget of one turn. The unit is the inspection of one record, about half a microsecond."""
+CARRIED_COST_MAX: Final = TURN_COST_MAX // 16
+"""Up to this cost is carried over to later turns, because resetting the budget takes a turn itself."""
 BRIEF_PER_TURN: Final = 32
 """The number of brief steps that may resume in one turn, ahead of long ones."""
 BYTES_PER_FREE_TURN: Final = 64 * 1024
@@ -47,7 +49,7 @@ class LoopBudget:
         self._cost += cost
         if self._cost >= TURN_COST_MAX:
             self.is_full = True
-        if not self._is_armed:
+        if self._cost > CARRIED_COST_MAX and not self._is_armed:
             self._arm()
 
     async def begin(self, cost: int) -> None:

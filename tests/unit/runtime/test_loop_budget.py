@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
-from logcluster.runtime.loop_budget import BRIEF_PER_TURN, LoopBudget
+from logcluster.runtime.loop_budget import BRIEF_PER_TURN, TURN_COST_MAX, LoopBudget
 
 
 async def test_a_brief_piece_does_not_wait_behind_long_ones() -> None:
@@ -31,3 +32,14 @@ async def test_who_gave_up_takes_nobody_s_turn() -> None:
     tasks[0].cancel()
     await asyncio.wait(tasks)
     assert [task.cancelled() for task in tasks] == [True, False, False]
+
+
+async def test_small_costs_rarely_take_a_turn_and_never_exhaust_the_budget() -> None:
+    turns, loop, resets = LoopBudget(), asyncio.get_running_loop(), 0
+    for _ in range(200):
+        with patch.object(loop, "call_soon", wraps=loop.call_soon) as call_soon:
+            turns.spend(TURN_COST_MAX // 100)
+        resets += call_soon.call_count
+        assert not turns.is_full
+        await asyncio.sleep(0)
+    assert resets < 40

@@ -45,3 +45,32 @@ async def test_one_that_fails_holds_up_nobody_and_is_told_of() -> None:
     end.add(lambda: done.append("second"))
     end.run()
     assert (done, told) == (["second"], [error])
+
+
+async def test_all_stages_run_in_one_turn_and_messages_leave_before_blocking_work() -> None:
+    end, done = TurnEnd(), list[str]()
+
+    def append() -> None:
+        done.append("append")
+        end.add_last(sync)
+        end.add(lambda: done.append("replicate"))
+
+    def sync() -> None:
+        done.append("sync")
+        end.add(lambda: done.append("report"))
+        end.add_first(lambda: done.append("next append"))
+
+    end.add(lambda: done.append("earlier message"))
+    end.add_first(append)
+    await asyncio.sleep(0)
+    assert done == ["append", "earlier message", "replicate", "sync", "report"]
+    await asyncio.sleep(0)
+    assert done[5:] == ["next append"]
+
+
+async def test_a_callback_may_send_the_waiting_messages() -> None:
+    end, done = TurnEnd(), list[str]()
+    end.add(end.run)
+    end.add(lambda: done.append("once"))
+    end.run()
+    assert done == ["once"]
