@@ -2,7 +2,9 @@ package main
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -41,7 +43,15 @@ func openKafka(t target) driver {
 			return err
 		}
 		topics, err := k.admin.ListTopics(ctx, t.name)
-		return errors.Join(err, replicated(len(topics[t.name].Partitions[0].ISR)))
+		for partition := 0; partition < t.logs && err == nil; partition++ {
+			err = replicated(len(topics[t.name].Partitions[int32(partition)].ISR))
+		}
+		return err
+	})
+	// The metadata lists a partition before its leader has opened it.
+	retry(func() error {
+		offsets, err := k.admin.ListEndOffsets(ctx, k.name)
+		return errors.Join(err, offsets.Error())
 	})
 	return k
 }
@@ -53,10 +63,13 @@ func (k *kafkaTopic) create() error {
 	}
 	members := brokers.NodeIDs()
 	slices.Sort(members)
-	topic := kmsg.CreateTopicsRequestTopic{
-		Topic: k.name, NumPartitions: -1, ReplicationFactor: -1,
-		// The same broker always leads, so that each JVM keeps the role for which it was warmed up.
-		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: members}},
+	topic := kmsg.CreateTopicsRequestTopic{Topic: k.name, NumPartitions: -1, ReplicationFactor: -1}
+	for partition := range k.logs {
+		// The same broker always leads a partition, so that each JVM keeps the role for which it was warmed up.
+		leader := partition % replicas
+		topic.ReplicaAssignment = append(topic.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{
+			Partition: int32(partition), Replicas: slices.Concat(members[leader:], members[:leader]),
+		})
 	}
 	// A follower that drops out must not make the run faster.
 	for _, setting := range []string{"min.insync.replicas=3", k.setting} {
@@ -80,10 +93,19 @@ func (k *kafkaTopic) send(value []byte) {
 	k.client.Produce(ctx, &kgo.Record{Topic: k.name, Value: value}, k.done)
 }
 
-func (k *kafkaTopic) count() int64 {
+func (k *kafkaTopic) caller(int) func([]byte) {
+	return func(value []byte) {
+		key := rand.Int()
+		record := kgo.Record{Topic: k.name, Partition: int32(key % k.logs), Key: []byte(strconv.Itoa(key)), Value: value}
+		check(k.client.ProduceSync(ctx, &record).FirstErr())
+	}
+}
+
+func (k *kafkaTopic) count() (stored int64) {
 	offsets := must(k.admin.ListEndOffsets(ctx, k.name))
 	check(offsets.Error())
-	return offsets[k.name][0].Offset
+	offsets.Each(func(end kadm.ListedOffset) { stored += end.Offset })
+	return stored
 }
 
 func (k *kafkaTopic) delete() { must(k.admin.DeleteTopic(ctx, k.name)) }

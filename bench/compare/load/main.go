@@ -1,6 +1,6 @@
-// Command load writes to one replicated log of a system under test.
+// Command load writes to replicated logs of a system under test.
 //
-// It creates the log, prints {}, and answers each line of its input with a JSON object: a step
+// It creates the logs, prints {}, and answers each line of its input with a JSON object: a step
 // (see measure.go) with its result, "count" with the number of stored records, and "delete" with {}.
 // Any failed write ends the program.
 package main
@@ -25,23 +25,25 @@ const (
 
 var ctx = context.Background()
 
-// A target describes the log to create. Its driver reports acknowledgements in the order of sending.
+// A target describes the logs to create. Its driver reports acknowledgements in the order of sending.
 type target struct {
 	addresses    []string
 	name         string
 	setting      string
 	fsync        bool
+	logs         int
+	consume      bool
 	acknowledged func(records int)
 }
 
+// A driver is also a writer, a service or both.
 type driver interface {
-	writer
 	count() int64
 	delete()
 }
 
 var drivers = map[string]func(target) driver{
-	"kafka": openKafka, "nats": openNats, "rabbitmq": openRabbit, "redis": openRedis,
+	"amqp": openQueues, "kafka": openKafka, "nats": openNats, "rabbitmq": openRabbit, "redis": openRedis,
 }
 
 func check(err error) {
@@ -74,12 +76,14 @@ func replicated(found int) error {
 }
 
 func main() {
-	name := flag.String("driver", "", "kafka, nats, rabbitmq or redis")
+	name := flag.String("driver", "", "amqp, kafka, nats, rabbitmq or redis")
 	setting := flag.String("setting", "", "KEY=VALUE for a Kafka topic")
 	fsync := flag.Bool("fsync", false, "wait for fsync, where the client chooses that")
+	logs := flag.Int("logs", 1, "partitions (kafka) or queues (amqp) that callers write to")
+	consume := flag.Bool("consume", false, "give each queue an acknowledging consumer (amqp)")
 	flag.Parse()
 	open, known := drivers[*name]
-	if !known || flag.NArg() == 0 {
+	if !known || flag.NArg() == 0 || *logs < 1 {
 		log.Fatal("usage: load -driver=NAME ADDRESS...")
 	}
 	// The pacing goroutine holds a processor while it sleeps. Rare collections leave the cores to the servers.
@@ -87,7 +91,9 @@ func main() {
 	debug.SetGCPercent(800)
 
 	meter := newMeter(systemClock{time.Now()})
-	system := open(target{flag.Args(), fmt.Sprint("compare-", os.Getpid()), *setting, *fsync, meter.acknowledged})
+	system := open(target{
+		flag.Args(), fmt.Sprint("compare-", os.Getpid()), *setting, *fsync, *logs, *consume, meter.acknowledged,
+	})
 	output := json.NewEncoder(os.Stdout)
 	check(output.Encode(struct{}{}))
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {

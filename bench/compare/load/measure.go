@@ -31,6 +31,12 @@ type bulkWriter interface {
 	bulk() (send func([]byte), finish func())
 }
 
+// A service has concurrent callers, each of which waits for its own record.
+type service interface {
+	// caller returns a function that writes to a random log and waits for the acknowledgement.
+	caller(number int) func(value []byte)
+}
+
 type clock interface {
 	now() time.Duration
 	sleep(time.Duration)
@@ -46,10 +52,11 @@ func (systemClock) sleep(duration time.Duration) {
 	_ = syscall.Nanosleep(&interval, nil) // the caller sleeps again after an interruption
 }
 
-// A step is one measurement. A rate of 0 means as fast as possible. The lead-in is not measured.
+// A step is one measurement. Without a rate or callers, it writes as fast as possible. The lead-in is not measured.
 type step struct {
 	SizeBytes int     `json:"size_bytes"`
 	Rate      int     `json:"rate"`
+	Callers   int     `json:"callers"`
 	LeadInS   float64 `json:"lead_in_s"`
 	Seconds   float64 `json:"seconds"`
 }
@@ -149,7 +156,24 @@ func (m *meter) pace(w writer, value []byte) (sent int) {
 	return sent
 }
 
-func (m *meter) run(w writer, s step) result {
+// repeat is one caller. It times the calls that end in the measured interval, and the last one, which may be a stall.
+func (m *meter) repeat(call func([]byte), value []byte) {
+	for begun := m.elapsed(); begun < m.step.end(); begun = m.elapsed() {
+		call(value)
+		if now := m.elapsed(); now >= m.step.at(0) {
+			m.progress.L.Lock()
+			check(m.latencies.RecordValue((now - begun).Microseconds()))
+			m.progress.L.Unlock()
+		}
+		m.acknowledged(1)
+	}
+}
+
+func (m *meter) run(system any, s step) result {
+	calls := make([]func([]byte), s.Callers)
+	for number := range calls {
+		calls[number] = system.(service).caller(number)
+	}
 	value := make([]byte, s.SizeBytes)
 	must(rand.Read(value))
 	m.progress.L.Lock()
@@ -158,10 +182,17 @@ func (m *meter) run(w writer, s step) result {
 	m.progress.L.Unlock()
 
 	sustained := true
-	if s.Rate == 0 {
-		m.await(m.saturate(w, value))
-	} else {
-		sent := m.pace(w, value)
+	switch {
+	case s.Callers > 0:
+		var callers sync.WaitGroup
+		for _, call := range calls {
+			callers.Go(func() { m.repeat(call, value) })
+		}
+		callers.Wait()
+	case s.Rate == 0:
+		m.await(m.saturate(system.(writer), value))
+	default:
+		sent := m.pace(system.(writer), value)
 		m.await(sent)
 		// Percentiles that leave out unsent records would flatter the system.
 		sustained = m.caughtUp && s.due(sent) >= s.end()

@@ -18,11 +18,15 @@ func (s *server) now() time.Duration    { return s.time }
 func (s *server) sleep(d time.Duration) { s.time += d }
 func (s *server) window(int) int        { return chunk }
 
-func (s *server) send([]byte) {
+func (s *server) serve() {
 	if s.time >= s.stallAt {
 		s.time, s.stall = s.time+s.stall, 0
 	}
 	s.time += s.service
+}
+
+func (s *server) send([]byte) {
+	s.serve()
 	s.meter.acknowledged(1)
 }
 
@@ -74,4 +78,15 @@ func TestARateIsNotSustained(t *testing.T) {
 
 func TestThroughputCountsOnlyTheMeasuredInterval(t *testing.T) {
 	near(t, measure(&server{service: 10 * ms}, 0).PerS, 100)
+}
+
+func (s *server) caller(int) func([]byte) { return func([]byte) { s.serve() } }
+
+func TestACallerTimesEachCallAfterTheLeadIn(t *testing.T) {
+	s := &server{service: ms / 4, stall: 500 * ms}
+	s.meter = newMeter(s)
+	found := s.meter.run(s, step{SizeBytes: 1, Callers: 1, LeadInS: 1, Seconds: 10})
+	if found.Acknowledged != 42000 || found.PerS != 4000 || len(found.Histogram) != 1 || found.Histogram[0][0] != 250 {
+		t.Errorf("found %+v", found)
+	}
 }

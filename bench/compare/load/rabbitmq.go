@@ -31,7 +31,7 @@ type quorumQueue struct {
 func openQuorumQueue(t target) driver {
 	// The node that receives the declaration becomes the leader.
 	q := &quorumQueue{t, must(must(amqp091.Dial(t.addresses[0])).Channel())}
-	q.declare()
+	declare(q.channel, q.name)
 	check(q.channel.Confirm(false))
 	confirmations := q.channel.NotifyPublish(make(chan amqp091.Confirmation, quorumWindow))
 	go func() {
@@ -45,9 +45,9 @@ func openQuorumQueue(t target) driver {
 	return q
 }
 
-func (q *quorumQueue) declare() amqp091.Queue {
+func declare(channel *amqp091.Channel, name string) amqp091.Queue {
 	arguments := amqp091.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": replicas}
-	return must(q.channel.QueueDeclare(q.name, true, false, false, false, arguments))
+	return must(channel.QueueDeclare(name, true, false, false, false, arguments))
 }
 
 func (q *quorumQueue) send(value []byte) {
@@ -55,7 +55,7 @@ func (q *quorumQueue) send(value []byte) {
 }
 
 func (q *quorumQueue) window(int) int { return quorumWindow }
-func (q *quorumQueue) count() int64   { return int64(q.declare().Messages) }
+func (q *quorumQueue) count() int64   { return int64(declare(q.channel, q.name).Messages) }
 func (q *quorumQueue) delete()        { must(q.channel.QueueDelete(q.name, false, false, false)) }
 
 type rabbitStream struct {
