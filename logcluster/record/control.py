@@ -40,10 +40,8 @@ _OFFSETS: Final = struct.Struct(">qq")
 _NUMBER: Final = struct.Struct(">q")
 _RECORD_FIELDS: Final = struct.Struct(">bbbbb")
 """Length, attributes, timestamp delta, offset delta, key length; key, value length, value and header count follow."""
-_OWN_RECORD: Final = struct.Struct(">5shhbhiqqb")
-"""A whole record as brokers of this package write it: its `_RECORD_FIELDS`, key, value length, value, header count."""
-_OWN_FIELDS: Final = _RECORD_FIELDS.pack((_OWN_RECORD.size - 1) * 2, 0, 0, 0, _KEY.size * 2)
-_OWN_VALUE_LENGTH: Final = (_VALUE.size + _OFFSETS.size) * 2
+_OWN_RECORD: Final = struct.Struct(">12siqqb")
+"""A whole record as this package writes it: one of `_OWN_STARTS`, coordinator epoch, both offsets, header count."""
 _OWN_SIZE_BYTES: Final = HEADER_SIZE_BYTES + _OWN_RECORD.size
 
 
@@ -54,7 +52,16 @@ class ControlType(IntEnum):
     COMMIT = 1
 
 
-_TYPES: Final = {int(control_type): control_type for control_type in ControlType}
+_OWN_STARTS: Final = {
+    control_type: _RECORD_FIELDS.pack((_OWN_RECORD.size - 1) * 2, 0, 0, 0, _KEY.size * 2)
+    + _KEY.pack(0, control_type)
+    + struct.pack(">bh", (_VALUE.size + _OFFSETS.size) * 2, 0)
+    for control_type in ControlType
+}
+"""A record up to the version of its value. Lengths are zigzag: doubled."""
+_OWN_TYPES: Final = {start: control_type for control_type, start in _OWN_STARTS.items()}
+_new_tuple: Final = tuple.__new__
+"""Calling the class of a named tuple takes twice as long."""
 
 
 class ControlRecord(NamedTuple):
@@ -94,11 +101,8 @@ def build_control_batch(
     number: int = -1,
 ) -> bytes:
     """Build the marker that ends the transaction of this producer; see `ControlRecord` for offsets and number."""
-    # Lengths are zigzag: doubled.
     if stable_offset >= 0 and number < 0:
-        record = _OWN_RECORD.pack(
-            _OWN_FIELDS, 0, control_type, _OWN_VALUE_LENGTH, 0, coordinator_epoch, first_offset, stable_offset, 0
-        )
+        record = _OWN_RECORD.pack(_OWN_STARTS[control_type], coordinator_epoch, first_offset, stable_offset, 0)
     else:
         key = _KEY.pack(0, control_type)
         value = _VALUE.pack(0, coordinator_epoch)
@@ -106,22 +110,11 @@ def build_control_batch(
             value += _OFFSETS.pack(first_offset, stable_offset) + _NUMBER.pack(number)
         contents = b"".join((key, bytes((len(value) * 2,)), value, b"\0"))
         record = _RECORD_FIELDS.pack((_RECORD_FIELDS.size - 1 + len(contents)) * 2, 0, 0, 0, len(key) * 2) + contents
-    header = BatchHeader(
-        base_offset=base_offset,
-        size_bytes=HEADER_SIZE_BYTES + len(record),
-        leader_epoch=leader_epoch,
-        magic=MAGIC,
-        crc=0,
-        attributes=TRANSACTIONAL_FLAG | CONTROL_FLAG,
-        last_offset_delta=0,
-        base_timestamp_ms=timestamp_ms,
-        max_timestamp_ms=timestamp_ms,
-        producer_id=producer_id,
-        producer_epoch=producer_epoch,
-        base_sequence=-1,
-        record_count=1,
-    )
-    return seal(header, record)
+    fields = (
+        base_offset, HEADER_SIZE_BYTES + len(record), leader_epoch, MAGIC, 0, TRANSACTIONAL_FLAG | CONTROL_FLAG, 0,
+        timestamp_ms, timestamp_ms, producer_id, producer_epoch, -1, 1,
+    )  # fmt: skip
+    return seal(_new_tuple(BatchHeader, fields), record)
 
 
 def read_marker(data: bytes, header: BatchHeader) -> ControlRecord | None:
@@ -144,24 +137,16 @@ def read_marker(data: bytes, header: BatchHeader) -> ControlRecord | None:
 @lru_cache(maxsize=256)  # the log and the state of producers ask, one after the other
 def _read_own(data: bytes, header: BatchHeader) -> ControlRecord | None:
     """A marker in the very form that `build_control_batch` gives it, at a tenth of the cost; None: look closer."""
-    is_own_size = len(data) == header.size_bytes == _OWN_SIZE_BYTES
-    if not is_own_size or header.record_count != 1 or header.attributes & CODEC_MASK or not check_crc(data, 0, header):
+    offset, size_bytes, _, _, _, attributes, _, _, timestamp_ms, producer_id, epoch, _, record_count = header
+    if size_bytes != _OWN_SIZE_BYTES or record_count != 1 or attributes & CODEC_MASK or not check_crc(data, 0, header):
         return None
-    fields, _, number, value_length, _, coordinator_epoch, first_offset, stable_offset, header_count = (
-        _OWN_RECORD.unpack_from(data, HEADER_SIZE_BYTES)
-    )
-    control_type = _TYPES.get(number)
-    if control_type is None or fields != _OWN_FIELDS or value_length != _OWN_VALUE_LENGTH or header_count:
+    start, coordinator_epoch, first_offset, stable_offset, headers = _OWN_RECORD.unpack_from(data, HEADER_SIZE_BYTES)
+    control_type = _OWN_TYPES.get(start)
+    if control_type is None or headers:
         return None
-    return ControlRecord(
-        control_type,
-        header.producer_id,
-        header.producer_epoch,
-        coordinator_epoch,
-        header.base_offset,
-        header.max_timestamp_ms,
-        first_offset,
-        stable_offset,
+    return _new_tuple(
+        ControlRecord,
+        (control_type, producer_id, epoch, coordinator_epoch, offset, timestamp_ms, first_offset, stable_offset, -1),
     )
 
 

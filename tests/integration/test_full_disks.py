@@ -107,7 +107,7 @@ async def test_markers_are_committed_when_there_is_no_room_for_records(world: Wo
     remotes = leadership.state.remotes
     await eventually(lambda: all(remote.room is DiskSpaceLevel.NONE for remote in remotes.values()))
     assert replica.last_stable_offset == 1
-    leadership.transactions.end(TransactionEnd(**producer, coordinator_epoch=0, outcome="commit"))
+    assert leadership.transactions.end([TransactionEnd(**producer, coordinator_epoch=0, outcome="commit")]) == [None]
     await eventually(lambda: replica.last_stable_offset == 3)
     with pytest.raises(DiskFull):
         raise_for(await world.produce(1, b"refused"))

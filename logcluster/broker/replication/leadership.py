@@ -11,7 +11,7 @@ contains the leader epoch before any request is served in it.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NoReturn
 
 from logcluster.broker.cluster_clock import stamp_ms
@@ -287,23 +287,21 @@ class Leadership(Role[int]):
         except LogClusterError as error:
             return [error.with_traceback(None)] * len(batches)
 
-    def write(
-        self, batch: bytes, header: BatchHeader, marker: ControlRecord | None = None, *, is_patient: bool = False
-    ) -> Appended:
-        """Stamp a batch that may be appended, write it, and tell everybody.
+    def write_all(
+        self,
+        batches: Sequence[NewBatch],
+        markers: Mapping[int, ControlRecord | None] | None = None,
+        *,
+        is_patient: bool = False,
+    ) -> list[Appended]:
+        """Stamp batches that may be appended, write them together, and offer them to the followers.
 
         Args:
-            marker: what `batch` says, if it ends a transaction.
+            markers: the contents of the batches by producer ID, if they end transactions.
             is_patient: more will follow soon, and followers may get both together.
 
         Raises: as `append`, for the log's own reasons.
         """
-        return self.write_all(((batch, header),), marker, is_patient=is_patient)[0]
-
-    def write_all(
-        self, batches: Sequence[NewBatch], marker: ControlRecord | None = None, *, is_patient: bool = False
-    ) -> list[Appended]:
-        """As `write`, for batches that follow one another."""
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
         base_offset = log.log_end_offset
@@ -337,6 +335,7 @@ class Leadership(Role[int]):
                     now_ms=now_ms,
                 )
                 if header.attributes & TRANSACTIONAL_FLAG:
+                    marker = None if markers is None else markers[header.producer_id]
                     self.transactions.on_append(header, first_offset, marker)
         state.on_append(next_offset, now_ms)
         for subscription in self.subscriptions.values():

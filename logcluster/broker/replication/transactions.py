@@ -10,20 +10,23 @@ ends a transaction that started after the one for which it was written.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.core.replication.transactions import Enrolment, Enrolments, check_first_sequence, check_transaction
-from logcluster.model.errors import NotLeaderOrFollower, TransactionCoordinatorFenced
+from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, TransactionCoordinatorFenced
 from logcluster.model.probes import probe
 from logcluster.model.transactions import Outcome
 from logcluster.record.batch import BatchHeader, read_header
 from logcluster.record.control import ControlRecord, ControlType, build_control_batch, read_marker
+from logcluster.record.header import NewBatch
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN
 from logcluster.runtime.failpoints import failpoint
 
 if TYPE_CHECKING:
     from logcluster.broker.replication.leadership import Leadership
 
+MARKERS_PER_WRITE_MAX: Final = 200
 _CONTROL_TYPES = {"commit": ControlType.COMMIT, "abort": ControlType.ABORT}
 
 
@@ -56,7 +59,7 @@ class LedTransactions:
         """Whether this batch of a transaction may be appended only after its coordinator has added the partition."""
         producer_id, producer_epoch = header.producer_id, header.producer_epoch
         return not (
-            self.is_open(producer_id, producer_epoch) or self._enrolments.is_granted(producer_id, producer_epoch)
+            self._enrolments.is_granted(producer_id, producer_epoch) or self.is_open(producer_id, producer_epoch)
         )
 
     def is_open(self, producer_id: int, producer_epoch: int) -> bool:
@@ -121,8 +124,39 @@ class LedTransactions:
 
     # -- markers -------------------------------------------------------------------------------------------------
 
-    def end(self, end: TransactionEnd) -> int:
-        """Write a marker; returns the offset below which all must be committed before that counts.
+    def end(self, ends: Sequence[TransactionEnd]) -> list[LogClusterError | None]:
+        """Write markers together, with the same result as one by one. They count once the log's end is committed.
+
+        Returns:
+            For each, None or its error: see `_needs_marker`, and `Leadership.append` for DiskFull, LeaderNotAvailable
+            and StorageFailure.
+        """
+        errors: list[LogClusterError | None] = [None] * len(ends)
+        accepted: dict[int, int] = {}
+        """Positions in `ends`, by producer ID."""
+
+        def write_accepted() -> None:
+            try:
+                self._write_markers([ends[index] for index in accepted.values()])
+            except LogClusterError as error:
+                for index in accepted.values():
+                    errors[index] = error.with_traceback(None)
+            accepted.clear()
+
+        for index, end in enumerate(ends):
+            if end.producer_id in accepted or len(accepted) == MARKERS_PER_WRITE_MAX:
+                write_accepted()  # a marker is judged by what its producer has in the log
+            try:
+                if self._needs_marker(end):
+                    accepted[end.producer_id] = index
+            except LogClusterError as error:
+                errors[index] = error.with_traceback(None)
+        if accepted:
+            write_accepted()
+        return errors
+
+    def _needs_marker(self, end: TransactionEnd) -> bool:
+        """Whether the end of a transaction must be written to this log.
 
         It is written also where nothing of the transaction is, because something may be on its way; once only. It needs
         next to no room, and lets readers and the cleaning of logs go on, so it is written on a full disk, too. A
@@ -131,7 +165,7 @@ class LedTransactions:
         Raises:
             TransactionCoordinatorFenced: a later coordinator has written markers for the producer.
             TopicReadOnly: the transaction was copied from a standby's source, which decides its outcome.
-            NotLeaderOrFollower, DiskFull, LeaderNotAvailable, StorageFailure: see `Leadership.append`.
+            NotLeaderOrFollower: the leadership is over.
         """
         leadership = self._leadership
         replica = leadership.replica
@@ -157,36 +191,46 @@ class LedTransactions:
             if is_repeated:
                 # This epoch was opened here by this very marker, or by a later transaction, which had to wait for it.
                 probe("transactions.marker_repeated")
-                return replica.log.log_end_offset
+                return False
         if replica.config.standby_source and producer_id not in replica.producers.transactions.open:
             # No marker is needed, but a late batch must not open the transaction if the topic becomes writable again.
             self._enrolments.end(producer_id, marker_epoch, -1 if end.number is None else end.number)
             self._enrolments.forget(producer_id, below_epoch=marker_epoch)
-            return replica.log.log_end_offset
-        failpoint("transactions.before_marker")
-        return self._write_marker(end, marker_epoch)
+            return False
+        return True
 
-    def _write_marker(self, end: TransactionEnd, marker_epoch: int) -> int:
-        replica = self._leadership.replica
-        transactions = replica.producers.transactions
-        marker_offset = replica.log.log_end_offset
-        mine = transactions.open.get(end.producer_id)
-        batch = build_control_batch(
-            _CONTROL_TYPES[end.outcome],
-            producer_id=end.producer_id,
-            producer_epoch=marker_epoch,
-            coordinator_epoch=end.coordinator_epoch,
-            timestamp_ms=replica.clock.now_ms(),
-            base_offset=marker_offset,
-            leader_epoch=self._leadership.leader_epoch,
-            first_offset=-1 if mine is None else mine.first_offset,
-            stable_offset=transactions.first_open_offset(marker_offset + 1, without=end.producer_id),
-            number=-1 if end.number is None else end.number,
-        )
-        header = read_header(batch)
-        marker = read_marker(batch, header)
-        written = self._leadership.write(batch, header, marker, is_patient=end.continues)
-        if end.continues:
-            self._enrolments.grant(end.producer_id, marker_epoch)
+    def _write_markers(self, ends: Sequence[TransactionEnd]) -> None:
+        """Write the markers of different producers."""
+        failpoint("transactions.before_marker")
+        leadership = self._leadership
+        replica = leadership.replica
+        opened = replica.producers.transactions.open
+        oldest_first = iter(opened)
+        oldest_id = next(oldest_first, None)
+        timestamp_ms = replica.clock.now_ms()
+        batches: list[NewBatch] = []
+        markers: dict[int, ControlRecord | None] = {}
+        for offset, end in enumerate(ends, replica.log.log_end_offset):
+            producer_id, producer_epoch, coordinator_epoch, outcome, _, number = end
+            while oldest_id == producer_id or oldest_id in markers:
+                oldest_id = next(oldest_first, None)
+            batch = build_control_batch(
+                _CONTROL_TYPES[outcome],
+                producer_id=producer_id,
+                producer_epoch=producer_epoch + (number is None),
+                coordinator_epoch=coordinator_epoch,
+                timestamp_ms=timestamp_ms,
+                base_offset=offset,
+                leader_epoch=leadership.leader_epoch,
+                first_offset=opened[producer_id].first_offset if producer_id in opened else -1,
+                stable_offset=offset + 1 if oldest_id is None else opened[oldest_id].first_offset,
+                number=-1 if number is None else number,
+            )
+            header = read_header(batch)
+            batches.append((batch, header))
+            markers[producer_id] = read_marker(batch, header)
+        continued = [header for end, (_, header) in zip(ends, batches, strict=True) if end.continues]
+        leadership.write_all(batches, markers, is_patient=len(continued) == len(ends))
+        for header in continued:
+            self._enrolments.grant(header.producer_id, header.producer_epoch)
         failpoint("transactions.after_marker")
-        return written.next_offset

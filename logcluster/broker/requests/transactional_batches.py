@@ -96,8 +96,7 @@ class TransactionJoiner:
             return not leadership.replica.holds(header)
         if self._unasked is not None:
             probe("transactions.unasked.began")
-            identity = TransactionIdentity(transactional_id, header.producer_id, header.producer_epoch)
-            self._unasked.begins(leadership, identity)
+            self._unasked.begins(leadership, transactional_id, header.producer_id, header.producer_epoch)
         return False
 
     async def join(

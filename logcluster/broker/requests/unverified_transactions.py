@@ -20,6 +20,9 @@ PAUSE_MS: Final = 500
 """A transaction is told of when it is open for one to two of these."""
 TIMEOUT_MS: Final = 5_000
 
+_Epochs = dict[tuple[Leadership, str, int], int]
+"""By transactional id and producer ID. Only the newest transaction of a producer can be open."""
+
 
 class UnverifiedTransactions:
     """Reports unverified transactions to their coordinator if they stay open. Call `close` when done."""
@@ -27,13 +30,13 @@ class UnverifiedTransactions:
     def __init__(self, add: AddToTransaction) -> None:
         self._add = add
         self._scope = TaskScope("unasked")
-        self._new: dict[tuple[Leadership, TransactionIdentity], None] = {}
-        self._older: dict[tuple[Leadership, TransactionIdentity], None] = {}
+        self._new: _Epochs = {}
+        self._older: _Epochs = {}
         self._timer: asyncio.TimerHandle | None = None
 
-    def begins(self, leadership: Leadership, transaction: TransactionIdentity) -> None:
+    def begins(self, leadership: Leadership, transactional_id: str, producer_id: int, producer_epoch: int) -> None:
         """The first batch of a transaction is about to be appended."""
-        self._new[leadership, transaction] = None
+        self._new[leadership, transactional_id, producer_id] = producer_epoch
         if self._timer is None:
             self._arm()
 
@@ -49,7 +52,8 @@ class UnverifiedTransactions:
     def _look(self) -> None:
         self._timer = None
         due, self._older, self._new = self._older, self._new, {}
-        for leadership, transaction in due:
+        for (leadership, transactional_id, producer_id), producer_epoch in due.items():
+            transaction = TransactionIdentity(transactional_id, producer_id, producer_epoch)
             if _is_open(leadership, transaction):
                 self._scope.spawn(self._report(leadership, transaction), name="tell")
         if self._older:
@@ -62,7 +66,7 @@ class UnverifiedTransactions:
             await self._add(transaction, partitions=(partition,), timeout_ms=TIMEOUT_MS)
         except LogClusterError:
             if _is_open(leadership, transaction):  # its end is on the way, or the coordinator is not there
-                self.begins(leadership, transaction)
+                self.begins(leadership, *transaction[:3])
 
 
 def _is_open(leadership: Leadership, transaction: TransactionIdentity) -> bool:

@@ -9,9 +9,12 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from logcluster.record.control import ControlRecord, ControlType
+
+_ABORT: Final = ControlType.ABORT
+"""A member of an enum takes long to look up."""
 
 
 class AbortedTransaction(NamedTuple):
@@ -42,7 +45,7 @@ class AbortedTransactions:
 
     def note(self, marker: ControlRecord) -> None:
         """Take in the next marker of the log."""
-        if marker.control_type is ControlType.ABORT and marker.first_offset >= 0:
+        if marker.control_type is _ABORT and marker.first_offset >= 0:
             self._producer_ids.append(marker.producer_id)
             self._first_offsets.append(marker.first_offset)
             self._marker_offsets.append(marker.offset)

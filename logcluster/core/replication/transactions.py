@@ -16,10 +16,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from logcluster.model.errors import InvalidTransactionState, OutOfOrderSequenceNumber
 from logcluster.model.probes import probe
+
+_new_tuple: Final = tuple.__new__
+"""Calling the class of a named tuple takes twice as long."""
 
 
 class OpenTransaction(NamedTuple):
@@ -66,7 +69,7 @@ class TransactionStates:
         """Records of a transaction are in the log."""
         known = self.open.get(producer_id)
         if known is None:
-            self.open[producer_id] = OpenTransaction(producer_epoch, base_offset)
+            self.open[producer_id] = _new_tuple(OpenTransaction, (producer_epoch, base_offset))
         elif known.producer_epoch != producer_epoch:
             self.open[producer_id] = OpenTransaction(producer_epoch, known.first_offset)
 
@@ -92,18 +95,19 @@ class TransactionStates:
                 probe("transactions.ended_by_later_marker")
                 over.append(other_id)
         if over:
-            first_offset = min(self.open.pop(over_id).first_offset for over_id in over)
+            first_offset = marker_offset
+            for over_id in over:
+                first_offset = min(first_offset, self.open.pop(over_id).first_offset)
             ended = self._ended
             while ended and ended[-1].first_offset >= first_offset:
                 ended.pop()
-            ended.append(EndedTransaction(first_offset, marker_offset))
+            ended.append(_new_tuple(EndedTransaction, (first_offset, marker_offset)))
         return over
 
-    def first_open_offset(self, default: int, *, without: int | None = None) -> int:
-        """Where the oldest open transaction begins, that of the producer `without` excepted; else `default`."""
-        for producer_id, transaction in self.open.items():
-            if producer_id != without:
-                return transaction.first_offset
+    def first_open_offset(self, default: int) -> int:
+        """Where the oldest open transaction begins; `default` if there is none."""
+        for transaction in self.open.values():
+            return transaction.first_offset
         return default
 
     def forget_committed(self, high_watermark: int) -> None:
@@ -195,8 +199,8 @@ class Enrolments:
 
     def is_granted(self, producer_id: int, producer_epoch: int) -> bool:
         """Whether this transaction may begin here."""
-        enrolment = self.get(producer_id, producer_epoch)
-        return enrolment is not None and enrolment.is_granted
+        enrolment = self._by_producer.get(producer_id)
+        return enrolment is not None and enrolment.producer_epoch == producer_epoch and enrolment.is_granted
 
     def __len__(self) -> int:
         return len(self._by_producer)

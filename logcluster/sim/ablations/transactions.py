@@ -72,7 +72,7 @@ ABLATIONS: Final = (
         profile="transactions",
         # Both halves, because one is enough.
         patch=Patch(
-            Edit(LedTransactions.end, "if is_repeated:", "if False:"),
+            Edit(LedTransactions._needs_marker, "if is_repeated:", "if False:"),
             Edit(
                 TransactionStates.on_marker,
                 "known is not None and known.producer_epoch < producer_epoch",

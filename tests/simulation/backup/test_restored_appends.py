@@ -74,8 +74,8 @@ def test_clients_retention_and_compaction_wait_for_the_end_of_the_restore(policy
         with pytest.raises(errors.TopicBeingRestored):
             await client.admin.delete_records({("t", 0): 2})
         partition = world.nodes[0].node.replicas.partition("t", 0)
-        with pytest.raises(errors.TopicBeingRestored):
-            partition.require_leader().transactions.end(TransactionEnd(1, 0, 0, "abort"))
+        (refusal,) = partition.require_leader().transactions.end([TransactionEnd(1, 0, 0, "abort")])
+        assert isinstance(refusal, errors.TopicBeingRestored)
         await world.sleep_ms(15_000)
         assert partition.log.size_bytes > 3_000_000
         await open_topic(world, client)

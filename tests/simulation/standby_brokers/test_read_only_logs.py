@@ -123,7 +123,8 @@ def test_a_skipped_marker_still_keeps_a_late_batch_from_opening_its_transaction(
         data, transactions = transactional(0, 5), leadership_of(world).transactions
         transactions.ask(read_header(data)).grant(number or 0)
         await demote(world, client, "t")
-        assert transactions.end(TransactionEnd(5, 0, 0, "abort", number=number)) == 0
+        assert transactions.end([TransactionEnd(5, 0, 0, "abort", number=number)]) == [None]
+        assert leadership_of(world).replica.log.log_end_offset == 0
         assert transactions.must_ask(read_header(data))
 
     play_with_topic(script)
@@ -140,8 +141,8 @@ def test_the_log_start_follows_the_source_and_retention_waits():
         assert (await mirror(client, log_start_offset=2)).log_start_offset == 2
         found = await mirror(client, log_start_offset=100)
         assert (found.log_start_offset, found.open_transaction_count) == (4, 0)
-        with pytest.raises(errors.TopicReadOnly):
-            leadership_of(world).transactions.end(TransactionEnd(COPIED_ID, 0, 0, "abort"))
+        (refusal,) = leadership_of(world).transactions.end([TransactionEnd(COPIED_ID, 0, 0, "abort")])
+        assert isinstance(refusal, errors.TopicReadOnly)
 
     play_with_topic(script, **{"retention.ms": 1, "segment.bytes": 1 << 20})
 

@@ -36,7 +36,8 @@ class Log:
 
     def end(self, producer_id, epoch, number, commits, time_ms):
         offset, mine = len(self.batches), self.states.open.get(producer_id)
-        stable_offset = self.states.first_open_offset(offset + 1, without=producer_id)
+        others = (one.first_offset for other_id, one in self.states.open.items() if other_id != producer_id)
+        stable_offset = min(others, default=offset + 1)
         self.batches.append(
             build_control_batch(
                 ControlType(commits),
