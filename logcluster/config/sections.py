@@ -268,6 +268,9 @@ class DataSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """Directory for logs and metadata. The running node locks it."""
     flush_threads: Annotated[int, Meta(ge=1, le=64)] = 4
     """Number of files that are synced concurrently. Values above the disk's queue depth do not help."""
+    journal_bytes: Annotated[int, Meta(ge=0)] = 128 * MIB
+    """Largest size of the journal, which syncs the small writes of all partitions together. It also stays below a
+    quarter of `data.reserve_bytes`. 0 turns the journal off."""
     checkpoint_interval_ms: Dynamic[Milliseconds] = 5_000
     """How often recovery points and high watermarks are written to disk."""
     segment_bytes_max: Annotated[int, Meta(ge=1_024)] = 2**31 - 1

@@ -106,7 +106,7 @@ class Node:
             clock=ClusterTimeClock(machine_clock, grace_ms=grace_ms) if grace_ms else machine_clock,
             machine_clock=machine_clock,
             entropy=entropy,
-            disk=disk or ThreadedDisk(threads_max=config.data.flush_threads + 2, name=f"disk-{config.node.id}"),
+            disk=disk or ThreadedDisk(threads_max=config.data.flush_threads + 3, name=f"disk-{config.node.id}"),
             processor=processor or SystemProcessor(),
             filesystem=filesystem or PosixFilesystem(),
             open_store=open_store or (lambda path: RocksKeyValueStore(Path(path))),

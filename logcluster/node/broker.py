@@ -101,6 +101,7 @@ class BrokerCore:
             node_id=config.node.id,
             new_directory_id=environment.entropy.random_id,
             reserve_bytes=config.data.reserve_bytes,
+            journal_bytes=config.data.journal_bytes if config.is_broker else 0,
             on_directory_failure=lambda error: self.replicas.on_directory_failure(error),  # noqa: PLW0108 - bound later
             on_quarantine=lambda key, error: self.replicas.on_quarantine(key, error),  # noqa: PLW0108 - bound later
             progress=lambda opened, total: log.info("logs_opened", opened=opened, total=total),

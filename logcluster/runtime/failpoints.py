@@ -47,6 +47,11 @@ FAILPOINTS: Final[Mapping[str, str]] = {
     "storage.log.roll.before_snapshot": (
         "the next segment exists, but the producer snapshot at its base offset does not"
     ),
+    "storage.journal.before_fence": "a log's segments are synced, and its journal entries are still valid",
+    "storage.journal.retire.before_rename": "the segments of a journal file are synced, and the file is still valid",
+    "storage.journal.retire.before_remove_fences": "a journal file is invalid, and its fences still exist",
+    "storage.journal.replay.before_sync": "journal entries are written to a segment, and not synced",
+    "storage.journal.before_discard": "all journal entries are synced in their segments, and the journal still exists",
     "storage.log.flush.before_sync": "a flush is starting; its data is not durable, though followers may have it",
     "storage.log.flush.after_sync": "the data is durable; indexes, epochs and directory entries may not be",
     "storage.log.flush.before_sync_dir": "data and small files are durable, and the names of new files may not be",
@@ -150,6 +155,7 @@ FAILPOINTS: Final[Mapping[str, str]] = {
     "replication.follower.before_restart": "a follower is about to drop its whole log",
     "replication.follower.after_cut": "a follower's log is truncated, but it has not subscribed again",
     "replication.follower.before_producers_rebuilt": "a log is truncated, but its producer state is not rebuilt",
+    "replication.journal.before_report": "a round of the journal is synced, and no flushed offset moved",
     "replication.flusher.before_sync": "a group of logs is about to be synced",
     "replication.flusher.before_complete": "a group of logs is synced, and no flushed offset moved",
     "replication.flusher.before_report": "flushed offsets moved, and neither leaders nor followers used them",

@@ -75,12 +75,15 @@ class TaskScope:
         if task.cancelled():
             return
         error = task.exception()
-        if error is None:
-            return
+        if error is not None:
+            self.report_fault(task.get_name(), error)
+
+    def report_fault(self, name: str, error: BaseException) -> None:
+        """Handle an unexpected exception of a callback like that of a task."""
         if self._on_fault is not None:
-            self._on_fault(task.get_name(), error)
+            self._on_fault(name, error)
             return
-        log.error("task_failed", task=task.get_name(), error=repr(error), exc_info=error)
+        log.error("task_failed", task=name, error=repr(error), exc_info=error)
         if self._failure is None:
             self._failure = error
 

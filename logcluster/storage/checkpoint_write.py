@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from logcluster.storage.checkpoints import PartitionCheckpoint
+from logcluster.storage.journal.writer import Journal
 from logcluster.storage.log import PartitionLog
 
 
@@ -13,16 +14,21 @@ class CheckpointWrite:
 
     Args:
         checkpoints: those of the logs that are not in use.
-        write: called by `run`.
+        write: called by `run`; retires the journal's old file, and stores the checkpoints unless they are None.
     """
 
-    __slots__ = ("_checkpoints", "_write")
+    __slots__ = ("_checkpoints", "_is_covered", "_journal", "_write")
 
     def __init__(
-        self, checkpoints: dict[str, PartitionCheckpoint], write: Callable[[dict[str, PartitionCheckpoint]], None]
+        self,
+        checkpoints: dict[str, PartitionCheckpoint],
+        write: Callable[[dict[str, PartitionCheckpoint] | None], None],
+        journal: Journal | None = None,
     ) -> None:
         self._checkpoints = checkpoints
         self._write = write
+        self._journal = journal
+        self._is_covered = journal is None
 
     def take(self, logs: Iterable[PartitionLog]) -> None:
         """Take the recovery points, high watermarks and log starts of these."""
@@ -32,10 +38,14 @@ class CheckpointWrite:
                     log.recovery_point, log.high_watermark, log.log_start_offset
                 )
 
+    def seal(self) -> None:
+        """Call after the last `take`, so that no journal entry below these recovery points outlives `run`."""
+        self._is_covered = self._journal is None or self._journal.rotate()
+
     def run(self) -> None:
         """Write it; on any thread, one at a time.
 
         Raises:
             StorageFailure: the disk failed; the directory has stopped.
         """
-        self._write(self._checkpoints)
+        self._write(self._checkpoints if self._is_covered else None)

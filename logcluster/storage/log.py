@@ -417,12 +417,22 @@ class PartitionLog:
     def complete_flush(self, pending: PendingFlush) -> int:
         """Publish what `pending` made durable; returns `flushed_offset`, which moves only if `run` succeeded."""
         self.files.end_flush(pending)
-        is_overtaken = pending.generation != self.files.cut_count
-        if is_overtaken:
-            probe("storage.flush.overtaken_by_truncation")
-        if self._health.failure is None and not is_overtaken and not pending.is_postponed:
-            self.flushed_offset = max(self.flushed_offset, pending.target_offset)
+        if not pending.is_postponed:
+            self.mark_flushed(pending.target_offset, pending.generation)
         return self.flushed_offset
+
+    def unflushed(self, size_bytes_max: int) -> bytes:
+        """The unflushed end of the active segment, for the journal. Empty if the log needs a flush of its own."""
+        if self.flushed_offset <= self.files.unjournaled_offset or self._health.failure is not None:
+            return b""
+        return self._tail.since(self.flushed_offset, size_bytes_max)
+
+    def mark_flushed(self, offset: int, cut_count: int) -> None:
+        """Record that everything below `offset` is durable, unless the log was truncated since `cut_count`."""
+        if cut_count != self.files.cut_count:
+            probe("storage.flush.overtaken_by_truncation")
+        elif offset > self.flushed_offset and self._health.failure is None:
+            self.flushed_offset = offset
 
     def flush(self) -> int:
         """Prepare, run and complete one flush here and now, leader epochs included; blocks.

@@ -7,6 +7,7 @@ offsets and epochs. Everything runs on the owner's thread; failures raise `OSErr
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -49,6 +50,9 @@ class LogFiles:
         has_new_names: whether files or directories were created whose names are not durable yet.
         in_flight: the flush in progress.
         cut_count: how often the log was truncated.
+        unjournaled_offset: the batch at this offset needs a flush of its own, because more than its bytes must become
+            durable, such as the name of a new segment.
+        sync_lock: held by the thread that runs a flush, until any failure is reported.
     """
 
     __slots__ = (
@@ -68,6 +72,8 @@ class LogFiles:
         "has_unsynced_active",
         "in_flight",
         "segments",
+        "sync_lock",
+        "unjournaled_offset",
     )
 
     def __init__(
@@ -83,6 +89,8 @@ class LogFiles:
         self.has_unsynced_active = False
         self.in_flight: PendingFlush | None = None
         self.cut_count = 0
+        self.unjournaled_offset = recovered.log_end_offset if recovered.stale_files else -1
+        self.sync_lock = threading.Lock()
         self._filesystem = filesystem
         self._directories = directories
         self._history = history
@@ -156,6 +164,7 @@ class LogFiles:
         segment.has_gaps = self._history.has_gaps
         segment.has_transactions = self._history.transactions_from < OFFSET_MAX
         self.has_new_names = True
+        self.unjournaled_offset = base_offset
         self.segments.replace((), (segment,))
         self.note_unsynced(segment)
         return segment
@@ -172,11 +181,13 @@ class LogFiles:
             self._history.allow_gaps()
             for segment in self.segments.segments:
                 segment.has_gaps = True
+                self.unjournaled_offset = segment.next_offset
 
     def expect_transactions(self, offset: int) -> None:
         """From `offset` on, which is about to be appended, batches may belong to transactions."""
         probe("storage.log.first_transaction")
         self._history.expect_transactions(offset)
+        self.unjournaled_offset = offset
         if self.segments.active is not None:
             self.segments.active.has_transactions = True
 
@@ -210,6 +221,7 @@ class LogFiles:
             segments=segments,
             on_error=on_error,
             is_abandoned=is_abandoned,
+            sync_lock=self.sync_lock,
         )
         if self._unindexed:
             pending.closed_segments, self._unindexed = self._unindexed, []
@@ -297,6 +309,7 @@ class LogFiles:
         self._filesystem.sync_dir(log_directory)
         self.has_new_names = False
         # A flush under way may put older content in their place; then the next one corrects it.
+        self.unjournaled_offset = end_offset
         in_flight = () if self.in_flight is None else self.in_flight.small_files
         self._history.settle(end_offset=end_offset, in_flight=in_flight)
 

@@ -6,6 +6,7 @@ When several logs are flushed, those with unsynced records in only one file are 
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -45,6 +46,7 @@ class PendingFlush:
     on_error: Callable[[OSError], LogClusterError]
     is_abandoned: Callable[[], bool]
     """Whether the log is out of use meanwhile: closed, or found damaged; it may have been moved away since."""
+    sync_lock: threading.Lock
     is_postponed: bool = False
     """There was no room for the small files: nothing is lost, and nothing counts before the next flush."""
     is_synced: bool = False
@@ -83,7 +85,7 @@ class PendingFlush:
         if self.sync_error is not None:
             raise self.sync_error
         if not self.is_synced:
-            _about_to_sync()
+            about_to_sync()
             for file in self.files:
                 file.sync()
 
@@ -114,7 +116,8 @@ class PendingFlush:
         return not self.is_postponed
 
 
-def _about_to_sync() -> None:
+def about_to_sync() -> None:
+    """The failpoint that every sync of appended records passes."""
     failpoint("storage.log.flush.before_sync")
 
 
@@ -123,10 +126,31 @@ def run_batched(group: Sequence[PendingFlush]) -> None:
 
     Raises: as `PendingFlush.run`.
     """
-    _sync_batched([pending for pending in group if len(pending.files) == 1])
-    shared: set[str] = set()
     for pending in group:
-        pending.run(shared)
+        pending.sync_lock.acquire()
+    try:
+        _sync_batched([pending for pending in group if len(pending.files) == 1])
+        shared: set[str] = set()
+        for pending in group:
+            pending.run(shared)
+    finally:
+        for pending in group:
+            pending.sync_lock.release()
+
+
+def sync_files(files: Sequence[File]) -> None:
+    """Sync files, concurrently if the operating system can.
+
+    Raises:
+        OSError: one of them failed.
+    """
+    real = [file for file in files if isinstance(file, PosixFile)]
+    results = SYNCER.sync([file.descriptor for file in real]) if len(real) == len(files) >= BATCHED_FILES_MIN else {}
+    for index, file in enumerate(files):
+        if (error_number := results.get(index)) is None:
+            file.sync()
+        elif error_number:
+            raise OSError(error_number, os.strerror(error_number), real[index].path)
 
 
 def _sync_batched(group: Sequence[PendingFlush]) -> None:
@@ -135,7 +159,7 @@ def _sync_batched(group: Sequence[PendingFlush]) -> None:
     if len(files) < BATCHED_FILES_MIN:
         return
     try:
-        _about_to_sync()
+        about_to_sync()
     except OSError as error:
         files[0][0].sync_error = error
         return

@@ -8,6 +8,7 @@
     time.json            a recent cluster time, against which the next start checks its clock
     tiering.json         the location of the object store, if any, for an offline rebuild of the quorum
     clean-shutdown.json  only after a clean close: its broker epoch; removed before any log is opened
+    journal/             recent small appends of all logs; absent after a clean close
     <topic>-<partition>.<topic id>/                the log of a partition
     <...>.quarantined-<n>/                         a damaged log, kept for operators; never read again
     <...>.deleted-<n>/                             a deleted log that is about to be removed
@@ -20,6 +21,7 @@ whole directory.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
@@ -27,6 +29,7 @@ from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, Stora
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
+from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.ballast import DELETED_MARK, keep_ballast, make_room
 from logcluster.storage.checkpoint_write import CheckpointWrite
@@ -43,6 +46,8 @@ from logcluster.storage.checkpoints import (
 )
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
+from logcluster.storage.journal.replay import StoredJournal, discard_journal
+from logcluster.storage.journal.writer import Journal
 from logcluster.storage.last_run import LastRun, TornMarks, UnverifiedLogs, note_boot
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
@@ -57,6 +62,7 @@ PROGRESS_TOLD_EVERY = 1_000
 """Logs that are opened between two words on how far it is."""
 
 _QUARANTINED_MARK = ".quarantined-"
+_log = get_logger("node")
 
 ConfigFor = Callable[[TopicPartition], LogConfig]
 OpenedLog = PartitionLog | CorruptLog
@@ -94,6 +100,7 @@ class LogManager:
         self.directory = directory
         self.space = DiskSpace(filesystem, directory, reserve_bytes=reserve_bytes)
         self.identity = identity
+        self.journal: Journal | None = None
         self.previous_broker_epoch: int | None = None
         self.quarantined: dict[TopicIdPartition, CorruptLog] = {}
         self._end_offsets: dict[TopicIdPartition, int] = {}
@@ -128,17 +135,19 @@ class LogManager:
         progress: Callable[[int, int], None] | None = None,
         map_work: MapWork = map,
         reserve_bytes: int = 0,
+        journal_bytes: int = 0,
     ) -> LogManager:
         """Take the directory, creating it on the first start, and open every log in it; blocks.
 
         Args:
-            new_directory_id: gives 16 random bytes; called on the first start only.
+            new_directory_id: gives 16 random bytes; called on the first start, and for a journal.
             config_for: settings of a log that is found on disk.
             on_directory_failure: told once when the directory stops; perhaps on a thread that syncs or reads.
             on_quarantine: told of each damaged log found after `open`; perhaps on a thread that reads.
             progress: told (opened, total) after every `PROGRESS_TOLD_EVERY` logs, and after the last.
             map_work: how the opening of logs is spread.
             reserve_bytes: see `DiskSpace`.
+            journal_bytes: the largest size of the journal; 0 for none. An existing one is always replayed.
 
         Raises:
             InconsistentClusterId: the directory belongs to another cluster or node.
@@ -162,6 +171,8 @@ class LogManager:
                 reserve_bytes=reserve_bytes,
             )
             manager._start(progress, map_work)
+            if journal_bytes:
+                manager._create_journal(journal_bytes, new_directory_id())
         except OSError as error:
             if lock is not None:
                 lock.release()
@@ -187,7 +198,11 @@ class LogManager:
         elif names:
             probe("storage.start.after_process_crash")
 
+        journal = StoredJournal(self._filesystem, self.directory)
+
         def open_log(name: str) -> OpenedLog:
+            if journal.writes:
+                journal.replay(_key_of(self._metadata_of(name)), join(self.directory, name))
             return self._open_log(name, last.context(name), last.checkpoint(name))
 
         # After a clean stop nothing is synced, and threads would only be in one another's way.
@@ -201,7 +216,24 @@ class LogManager:
                 self.quarantined[key] = opened
             if progress is not None and (count % PROGRESS_TOLD_EVERY == 0 or count == len(names)):
                 progress(count, len(names))
+        if journal.writes or journal.skipped_bytes:
+            _log.info("journal_replayed", logs=len(journal.writes), skipped_bytes=journal.skipped_bytes)
+        discard_journal(self._filesystem, self.directory)
         note_boot(self._filesystem, self.directory, last.boot_id)
+
+    def _create_journal(self, size_bytes_max: int, seed: bytes) -> None:
+        self.journal = Journal(
+            self._filesystem,
+            self.directory,
+            size_bytes_max=size_bytes_max,
+            seed=seed,
+            space=self.space,
+            check_usable=self._check_usable,
+        )
+
+    def _check_usable(self) -> None:
+        if self.failure is not None:
+            raise StorageFailure(self.failure.message, hint=self.failure.hint, **self.failure.facts)
 
     def _list_logs(self) -> list[str]:
         names = self._filesystem.list(self.directory)
@@ -245,7 +277,7 @@ class LogManager:
             config=config,
             tail_cache=self.tail_cache,
             on_failure=self._log_failed,
-            before_truncation=self._lower_checkpoint,
+            before_truncation=self._before_truncation,
             space=self.space,
         )
 
@@ -266,8 +298,7 @@ class LogManager:
             CorruptLog: the partition's log is quarantined.
             StorageFailure: the directory has stopped.
         """
-        if self.failure is not None:
-            raise StorageFailure(self.failure.message, hint=self.failure.hint, **self.failure.facts)
+        self._check_usable()
         key = TopicIdPartition(topic_id, topic_partition.partition)
         quarantined = self.quarantined.get(key)
         if quarantined is not None:
@@ -276,6 +307,7 @@ class LogManager:
         if log is None:
             metadata = PartitionMetadata(topic_partition, topic_id)
             log = self._new_log(metadata, None, config or self._config_for(topic_partition))
+            self._fence(log)
             self._logs[key] = log
         elif config is not None:
             log.config = config
@@ -453,13 +485,16 @@ class LogManager:
     def begin_checkpoint(self) -> CheckpointWrite:
         """A checkpoint that is to take every log of `logs`."""
         return CheckpointWrite(
-            self._quarantined_checkpoints(), partial(self._write_checkpoint, version=self._checkpoint_version)
+            self._quarantined_checkpoints(),
+            partial(self._write_checkpoint, version=self._checkpoint_version),
+            self.journal,
         )
 
     def prepare_checkpoint(self) -> CheckpointWrite:
         """A checkpoint that has taken them all."""
         write = self.begin_checkpoint()
         write.take(self.logs())
+        write.seal()
         return write
 
     def checkpoint(self) -> None:
@@ -470,7 +505,9 @@ class LogManager:
         """
         self.prepare_checkpoint().run()
 
-    def _write_checkpoint(self, checkpoints: dict[str, PartitionCheckpoint], *, version: int) -> None:
+    def _write_checkpoint(self, checkpoints: dict[str, PartitionCheckpoint] | None, *, version: int) -> None:
+        if not self._retire_journal() or checkpoints is None:
+            return
         if version != self._checkpoint_version:
             probe("storage.checkpoint.overtaken_by_truncation")
         if version != self._checkpoint_version or self.failure is not None or self._is_closed:
@@ -485,6 +522,16 @@ class LogManager:
                 return  # the one before promises less, and stays
             raise self.fail(storage_failure(error, self.directory)) from error
         self._stored = checkpoints
+
+    def _retire_journal(self) -> bool:
+        try:
+            if self.journal is not None and self.failure is None:
+                self.journal.retire()
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE):
+                return False  # the entries stay valid, and the next checkpoint tries again
+            raise self.fail(storage_failure(error, self.directory)) from error
+        return True
 
     def stored_recovery_point(self, log: PartitionLog) -> int:
         """The recovery point of a log that a restart would find."""
@@ -507,6 +554,17 @@ class LogManager:
             if log.segment_count
         }
         return {**self._quarantined_checkpoints(), **closed}
+
+    def _before_truncation(self, log: PartitionLog, offset: int) -> None:
+        self._lower_checkpoint(log, offset)
+        self._fence(log)
+
+    def _fence(self, log: PartitionLog) -> None:
+        try:
+            if self.journal is not None:
+                self.journal.fence(log)
+        except OSError as error:
+            raise self.fail(storage_failure(error, self.directory)) from error
 
     def _lower_checkpoint(self, log: PartitionLog, offset: int) -> None:
         """Before a log is cut: make sure that no checkpoint promises more than will be left.
@@ -579,6 +637,8 @@ class LogManager:
         try:
             for log in list(self.logs()):
                 log.close(clean=is_clean)
+            if self.journal is not None:
+                self.journal.close(clean=is_clean)
             if is_clean:
                 failpoint("storage.log_manager.close.before_checkpoint")
                 checkpoints = self._final_checkpoints()
@@ -596,6 +656,8 @@ class LogManager:
         finally:
             for log in self._logs.values():
                 log.close(clean=False)
+            if self.journal is not None:
+                self.journal.close(clean=False)
             self._is_closed = True
             self._lock.release()
         return is_clean

@@ -123,6 +123,18 @@ class LogTail:
                 next_offset = part_end
         return LogRead(b"".join(parts), next_offset, True)
 
+    def since(self, offset: int, size_bytes_max: int) -> bytes:
+        """All appends from the one that starts at `offset`; empty if they are not all in memory, or are larger."""
+        bases = self._bases
+        if bases and bases[-1] == offset:
+            data = self._data[-1]
+            return data if len(data) <= size_bytes_max else b""
+        index = bisect_right(bases, offset, self._head) - 1
+        if index < self._head or bases[index] != offset:
+            return b""
+        parts = self._data[index:]
+        return b"".join(parts) if sum(map(len, parts)) <= size_bytes_max else b""
+
     def drop_below(self, offset: int) -> None:
         """Forget entries that end at or below `offset`, because the log has deleted or rewritten their records."""
         while self._head < len(self._data) and self._next_offsets[self._head] <= offset:

@@ -1,5 +1,7 @@
 """Group commit for one log directory: dirty logs are synced off the event loop as soon as a worker is free.
 
+Small appends go through the journal, if there is one (`journal_rounds`). This module syncs the logs of all others.
+
 An idle flusher adds no delay. The first append starts a flush at once, and appends that arrive meanwhile form the next
 round. In a round, up to `workers_max` workers sync several logs in parallel, and their completion is announced
 together. Followers then report, and leaders respond, for all of them at once. Each worker takes a small group, so
@@ -19,12 +21,14 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
+from logcluster.broker.replication.journal_rounds import JournalRounds
 from logcluster.broker.replication.partition import Partition
 from logcluster.model.errors import LogClusterError, StorageFailure
 from logcluster.runtime.clock import perf_counter_ns
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
+from logcluster.storage.journal.writer import Journal
 from logcluster.storage.log_flush import PendingFlush, run_batched
 
 NO_ROOM_PAUSE_MS: Final = 200
@@ -51,6 +55,7 @@ class Flusher:
         self.on_flush: Callable[[float], None] | None = None
         """Told the seconds that each group took, waiting for a thread included."""
         self._workers_max = workers_max
+        self._rounds: JournalRounds | None = None
         self._dirty: dict[Partition, None] = {}
         self._slow: dict[Partition, None] = {}
         """Dirty, too, and likely to take longer: new logs, whose directories are to be synced as well; lazy ones."""
@@ -71,7 +76,8 @@ class Flusher:
     @property
     def dirty_count(self) -> int:
         """Partitions waiting for a flush, those of `flush.mode=async` included."""
-        return len(self._dirty) + len(self._slow) + len(self._lazy)
+        journaled = 0 if self._rounds is None else len(self._rounds.dirty)
+        return journaled + len(self._dirty) + len(self._slow) + len(self._lazy)
 
     @property
     def has_many_waiting(self) -> bool:
@@ -81,6 +87,8 @@ class Flusher:
     def pending_ms(self, *, with_large: bool) -> int:
         """The age of the oldest sync in progress, or 0. New logs, copies and lazy flushes count as large."""
         began_s = self._began_s + self._slow_began_s if with_large else self._began_s
+        if self._rounds is not None and self._rounds.began_s is not None:
+            began_s = [*began_s, self._rounds.began_s]
         return int((asyncio.get_running_loop().time() - min(began_s)) * 1000) if began_s else 0
 
     def start(self, scope: TaskScope) -> None:
@@ -89,14 +97,37 @@ class Flusher:
             scope.spawn(self._work(), name=f"flusher-{number}")
         scope.spawn(self._write_epochs(), name="epochs")
 
+    def use_journal(self, journal: Journal, fail: Callable[[StorageFailure], object], scope: TaskScope) -> None:
+        """Flush small appends through the journal from now on; idempotent. `fail` must stop all logs."""
+        if self._rounds is None and not self._has_stopped:
+            self._rounds = JournalRounds(
+                journal,
+                disk=self._disk,
+                scope=scope,
+                flush_directly=self._flush_directly,
+                on_sync=self._observe,
+                on_failure=fail,
+            )
+
+    def _observe(self, seconds: float) -> None:
+        if self.on_flush is not None:
+            self.on_flush(seconds)
+
     def mark_dirty(self, partition: Partition) -> None:
         """There is something to sync in `partition`; its `is_dirty` stays set until nothing is left to sync."""
-        replica = partition.replica
+        replica, rounds = partition.replica, self._rounds
         if not replica.is_synced_before_report and not replica.is_copying:
             self._lazy[partition] = None
-            return
+        elif rounds is None or replica.is_copying:
+            self._flush_directly(partition)
+        else:
+            rounds.dirty[partition] = None
+            if not rounds.is_busy:
+                rounds.wake()
+
+    def _flush_directly(self, partition: Partition) -> None:
         self._lazy.pop(partition, None)
-        queue = self._slow if partition.log.has_new_names or replica.is_copying else self._dirty
+        queue = self._slow if partition.log.has_new_names or partition.replica.is_copying else self._dirty
         queue[partition] = None
         self._wake_one()
 
@@ -122,6 +153,8 @@ class Flusher:
         self._has_stopped = True
         for queue in (self._dirty, self._slow, self._lazy, self._held_back):
             queue.clear()
+        if self._rounds is not None:
+            self._rounds.stop()
 
     def forget(self, partition: Partition) -> None:
         """The partition is gone."""
@@ -222,6 +255,9 @@ class Flusher:
         while self._idle:
             self._wake_one()
         self._held_back.clear()
+        if self._rounds is not None:
+            self._rounds.stop()
+            await self._rounds.drain()
         while self._busy_count:
             self._drained = asyncio.get_running_loop().create_future()
             await self._drained
@@ -241,8 +277,7 @@ class Flusher:
             failpoint("replication.flusher.before_sync")
             began_ns = perf_counter_ns()
             await self._disk.run(run)
-            if self.on_flush is not None:
-                self.on_flush((perf_counter_ns() - began_ns) / 1e9)
+            self._observe((perf_counter_ns() - began_ns) / 1e9)
         finally:
             self._busy_count -= 1
             if not self._busy_count and self._drained is not None and not self._drained.done():

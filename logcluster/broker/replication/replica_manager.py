@@ -31,6 +31,7 @@ from logcluster.broker.replication.role_events import log_directory_failed, log_
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
+from logcluster.core.metadata.feature_levels import JOURNAL_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.producer_budget import ProducerBudget
@@ -359,11 +360,14 @@ class ReplicaManager:
         self._scope.spawn(self._roles.run(), name="roles")
         self._scope.spawn(self._isr_updates.run(), name="isr-updates")
         self._scope.spawn(self._upkeep.run(), name="upkeep")
+        self._scope.spawn(self._upkeep.run_checkpoints(), name="checkpoints")
         self._scope.spawn(self.compactor.run(), name="compactor")
         self._scope.spawn(self._rechecks.run(), name="rechecks")
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next committed image: delete, create, lead, follow."""
+        if image.feature_level >= JOURNAL_LEVEL and self.log_manager.journal is not None:
+            self.flusher.use_journal(self.log_manager.journal, self.log_manager.fail, self._scope)
         self._upkeep.note_role_changes(len(delta.changed_partitions))
         self._roles.on_metadata(image, delta)
 

@@ -1,5 +1,4 @@
-"""Periodic maintenance of hosted replicas, in one task: request timeouts, lagging followers, checkpoints, retention and
-expiry.
+"""Periodic maintenance of hosted replicas: request timeouts, lagging followers, checkpoints, retention and expiry.
 
 The most frequent check visits only partitions with waiting requests. The second visits partitions that this broker
 leads and that have other replicas. The rest runs rarely, and does its disk work off the event loop. An idle broker
@@ -68,7 +67,7 @@ class UpkeepSettings:
 
 
 class ReplicaUpkeep:
-    """The periodic work on the hosted partitions. Call `run` in a task scope.
+    """The periodic work on the hosted partitions. Call `run` and `run_checkpoints` in a task scope.
 
     Attributes:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
@@ -107,6 +106,7 @@ class ReplicaUpkeep:
         self._trimmed: dict[TopicIdPartition, None] = {}
         self._checkpoints_due = 0
         self._checkpointing = asyncio.Lock()
+        self._checkpoint_wanted = asyncio.Event()
         self._next_epochs_ms = 0
         self._trash: list[tuple[int, list[str]]] = []
         self._next_space_ms = 0
@@ -157,9 +157,10 @@ class ReplicaUpkeep:
                 next_in_sync_ms = now_ms + settings.in_sync_check_interval_ms
                 self._unchecked = self._unchecked or list(self._hosted.led())
             self.check_in_sync(now_ms)
+            self._check_journal()
             if now_ms >= last_checkpoint_ms + settings.checkpoint_interval_ms:
                 last_checkpoint_ms = now_ms
-                await self.checkpoint()
+                self._checkpoint_wanted.set()
                 await self._empty_trash(now_ms)
                 await self._keep_ballast()
             if now_ms >= next_queues_ms:
@@ -172,6 +173,20 @@ class ReplicaUpkeep:
             if now_ms >= last_sweep_ms + SWEEP_INTERVAL_MS and self.producer_budget is not None:
                 last_sweep_ms = now_ms
                 await self._sweep_producers(self.producer_budget, now_ms)
+
+    def _check_journal(self) -> None:
+        journal = self._log_manager.journal
+        if journal is not None and journal.size_bytes:
+            self.note_activity()
+            if journal.needs_checkpoint and not self._checkpointing.locked():
+                self._checkpoint_wanted.set()
+
+    async def run_checkpoints(self) -> None:
+        """Write checkpoints until cancelled. One can sync thousands of segments, which `run` must not wait for."""
+        while True:
+            await self._checkpoint_wanted.wait()
+            self._checkpoint_wanted.clear()
+            await self.checkpoint()
 
     async def _sweep_producers(self, budget: ProducerBudget, now_ms: int) -> None:
         cost = 0
@@ -294,6 +309,7 @@ class ReplicaUpkeep:
             write = self._log_manager.begin_checkpoint()
             async for logs in in_turns(list(self._log_manager.logs()), self._clock):
                 write.take(logs)
+            write.seal()
             failpoint("replication.upkeep.before_checkpoint")
             try:
                 await self._disk.run(write.run)

@@ -1,0 +1,151 @@
+"""Group commit through the journal: one write and one sync for all partitions that became dirty since the last round.
+
+A round starts after the turn's batches have been sent to the followers. The sync runs on a thread, so that a hanging
+disk never stops the event loop. If syncs are fast, the loop waits briefly, which costs less than being woken.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from logcluster.broker.replication.partition import Partition
+from logcluster.model.errors import StorageFailure
+from logcluster.runtime.clock import perf_counter
+from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
+from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
+from logcluster.runtime.scope import TaskScope
+from logcluster.storage.journal.writer import Journal, Round
+from logcluster.storage.log_health import storage_failure
+
+WAIT_S: Final = 0.001
+WAITS_MISSED_MAX: Final = 4
+WAIT_AGAIN_AFTER_ROUNDS: Final = 64
+
+
+class JournalRounds:
+    """Runs one round at a time.
+
+    Args:
+        flush_directly: takes a dirty partition that the journal has rejected.
+        on_sync: receives the duration of each sync, in seconds.
+        on_failure: must stop the log directory.
+
+    Attributes:
+        dirty: the partitions of the next round. After adding one, call `wake` unless `is_busy`.
+        began_s: the loop time at which the sync in progress began.
+    """
+
+    def __init__(
+        self,
+        journal: Journal,
+        *,
+        disk: DiskExecutor,
+        scope: TaskScope,
+        flush_directly: Callable[[Partition], None],
+        on_sync: Callable[[float], None],
+        on_failure: Callable[[StorageFailure], object],
+    ) -> None:
+        self.dirty: dict[Partition, None] = {}
+        self.is_busy = False
+        self.began_s: float | None = None
+        self._journal = journal
+        self._disk = disk
+        self._scope = scope
+        self._flush_directly = flush_directly
+        self._on_sync = on_sync
+        self._on_failure = on_failure
+        self._loop = asyncio.get_running_loop()
+        self._syncing: asyncio.Future[OSError | None] | None = None
+        self._slow_rounds = 0
+        self._has_stopped = False
+
+    def wake(self) -> None:
+        """Start a round soon."""
+        self.is_busy = True
+        self._loop.call_soon(self._begin)
+
+    def stop(self) -> None:
+        """Start no more rounds."""
+        self._has_stopped = True
+        self.dirty.clear()
+
+    async def drain(self) -> None:
+        """Wait for the sync in progress. Cancellation: the sync continues."""
+        if self._syncing is not None:
+            await asyncio.wait([self._syncing])
+
+    def _begin(self) -> None:
+        if self._has_stopped:
+            return
+        partitions, self.dirty = self.dirty, {}
+        if len(partitions) > PARTITIONS_PER_TURN:
+            self.dirty = dict.fromkeys(islice(partitions, PARTITIONS_PER_TURN, None))
+        try:
+            written = self._journal.write(islice(partitions, PARTITIONS_PER_TURN))
+        except OSError as error:
+            self._fail(error)
+            return
+        for partition in written.rejected:
+            self._flush_directly(partition)
+        if written.accepted:
+            self._start_sync(written)
+        else:
+            self._end()
+
+    def _start_sync(self, written: Round[Partition]) -> None:
+        disk, work, began_s = self._disk, partial(self._sync, written), perf_counter()
+        if isinstance(disk, ThreadedDisk):
+            waits = self._slow_rounds % WAIT_AGAIN_AFTER_ROUNDS < WAITS_MISSED_MAX and not written.rejected
+            syncing = disk.submit(work, block_s=WAIT_S if waits else 0)
+        else:
+            syncing = self._scope.spawn(disk.run(work), name="journal")
+        if syncing.done():
+            self._slow_rounds = 0
+            self._complete(written, began_s, syncing)
+        else:
+            self._slow_rounds += 1
+            self._syncing, self.began_s = syncing, self._loop.time()
+            syncing.add_done_callback(partial(self._complete, written, began_s))
+
+    def _sync(self, written: Round[Partition]) -> OSError | None:
+        try:
+            written.sync()
+        except OSError as error:
+            return error
+        return None
+
+    def _complete(self, written: Round[Partition], began_s: float, syncing: asyncio.Future[OSError | None]) -> None:
+        self._syncing = self.began_s = None
+        if syncing.cancelled():
+            return
+        if (error := syncing.result()) is not None:
+            self._fail(error)
+            return
+        self._on_sync(perf_counter() - began_s)
+        failpoint("replication.journal.before_report")
+        try:
+            for partition, end_offset, cut_count in written.accepted:
+                log = partition.log
+                log.mark_flushed(end_offset, cut_count)
+                if log.flushed_offset < log.log_end_offset:
+                    self.dirty[partition] = None
+                else:
+                    partition.replica.is_dirty = False
+                partition.role.on_flushed()
+        except Exception as fault:  # noqa: BLE001 - the other partitions would wait forever, so the node must stop
+            self._scope.report_fault("journal", fault)
+        self._end()
+
+    def _end(self) -> None:
+        self.is_busy = False
+        if self.dirty:
+            self.wake()
+
+    def _fail(self, error: OSError) -> None:
+        self.stop()
+        self._on_failure(storage_failure(error, self._journal.directory))

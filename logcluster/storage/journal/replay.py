@@ -1,0 +1,99 @@
+"""Restores segments from the journal that a crash has left, before their logs are recovered.
+
+Entries that are not fenced never contradict each other or their segment, so their order does not matter, and a replay
+can be repeated. A skipped entry may leave a hole, which recovery treats like any other torn write.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+
+from logcluster.model.ids import TopicIdPartition
+from logcluster.model.probes import probe
+from logcluster.runtime.failpoints import failpoint
+from logcluster.storage.ballast import DELETED_MARK
+from logcluster.storage.checkpoints import read_whole
+from logcluster.storage.filesystem import Filesystem, join
+from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, read_entries, read_fences, salt_of
+from logcluster.storage.segment import Segment
+
+Write = tuple[int, bytes]
+"""A position in a segment, and the bytes that belong there."""
+
+
+class StoredJournal:
+    """The contents of a log directory's journal, if it has one.
+
+    Attributes:
+        writes: by log, and by the base offset of the segment.
+        skipped_bytes: the invalid bytes before valid entries, from a torn write or from damage.
+
+    Raises:
+        OSError: the journal cannot be read.
+    """
+
+    def __init__(self, filesystem: Filesystem, log_directory: str) -> None:
+        self.writes: dict[TopicIdPartition, dict[int, list[Write]]] = {}
+        self.skipped_bytes = 0
+        self._filesystem = filesystem
+        directory = join(log_directory, JOURNAL_DIRECTORY)
+        names = filesystem.list(directory) if filesystem.is_dir(directory) else []
+        self._fences = read_fences(names)
+        for name in names:
+            if (salt := salt_of(name)) is not None:
+                self._read(read_whole(filesystem, join(directory, name)) or b"", salt)
+
+    def _read(self, content: bytes, salt: bytes) -> None:
+        end = 0
+        for entry in read_entries(content, salt):
+            self.skipped_bytes += entry.extent.start - end
+            end = entry.extent.stop
+            if entry.fence_epoch > self._fences.get(entry.key, -1):
+                segments = self.writes.setdefault(entry.key, defaultdict(list))
+                segments[entry.base_offset].append((entry.position, entry.data))
+
+    def replay(self, key: TopicIdPartition, directory: str) -> None:
+        """Write and sync the entries of the log in `directory`; on any thread.
+
+        Raises:
+            OSError: the disk failed.
+        """
+        for base_offset, writes in self.writes.get(key, {}).items():
+            segment = Segment(self._filesystem, directory, base_offset)
+            if not self._filesystem.exists(segment.path):
+                self._filesystem.sync_dir(directory)  # a deleted segment must not return without its entries
+                continue
+            probe("storage.journal.replayed")
+            with closing(segment.open_for_append()) as file:
+                with segment.keeping_last_write():
+                    for position, data in _joined(writes):
+                        file.write_at(position, data)
+                failpoint("storage.journal.replay.before_sync")
+                file.sync()
+
+
+def _joined(writes: Sequence[Write]) -> Iterator[tuple[int, bytearray]]:
+    start, run = writes[0][0], bytearray()
+    for position, data in writes:
+        if position != start + len(run):
+            yield start, run
+            start, run = position, bytearray()
+        run += data
+    yield start, run
+
+
+def discard_journal(filesystem: Filesystem, log_directory: str) -> None:
+    """Remove a journal whose entries are all durable in their segments.
+
+    Raises:
+        OSError: the disk failed.
+    """
+    directory = join(log_directory, JOURNAL_DIRECTORY)
+    if filesystem.exists(directory):
+        failpoint("storage.journal.before_discard")
+        # Atomically, because an entry must not outlive its fence.
+        filesystem.rename(directory, trash := f"{directory}{DELETED_MARK}0")
+        filesystem.sync_dir(log_directory)
+        filesystem.remove_tree(trash)

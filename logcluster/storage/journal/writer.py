@@ -1,0 +1,300 @@
+"""Writes the journal: copies of small appends, which count as flushed as soon as the journal is synced.
+
+Appends still go to their segments first, so nothing reads the journal while the broker runs. It has two files. A
+checkpoint switches to the other one, syncs the segments that the old one covers, and only then invalidates it.
+
+Invariants:
+    Every flushed byte is synced in its segment, or is in a synced entry that is neither fenced nor invalidated.
+    A log is fenced before any byte that an entry covers changes. Compaction needs no fence, because it stays below the
+    stored recovery point, which no entry covers.
+
+`Round.sync`, `retire` and `close` run on any thread, and everything else on the event loop. Failures raise `OSError`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack, closing
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+
+from logcluster.model.limits import KIB, MIB
+from logcluster.model.probes import probe
+from logcluster.record.checksum import crc_of
+from logcluster.runtime.failpoints import failpoint
+from logcluster.storage.disk_space import DiskSpace, is_disk_full
+from logcluster.storage.filesystem import File, Filesystem, join
+from logcluster.storage.journal.layout import (
+    DATA_SIZE_BYTES_MAX,
+    FIELDS,
+    JOURNAL_DIRECTORY,
+    PREFIX,
+    SALT_SIZE_BYTES,
+    fence_name,
+    file_name,
+)
+from logcluster.storage.journal.replay import discard_journal
+from logcluster.storage.log import PartitionLog
+from logcluster.storage.log_flush import about_to_sync, sync_files
+
+GROWTH_BYTES_MIN: Final = 256 * KIB
+GROWTH_BYTES_MAX: Final = 8 * MIB
+RESERVE_SHARE: Final = 4
+"""The journal is at most a quarter as large as the disk's reserve."""
+OPEN_FILES_MAX: Final = 32
+
+
+class HasLog(Protocol):
+    """The owner of a log."""
+
+    @property
+    def log(self) -> PartitionLog: ...
+
+
+Owner = TypeVar("Owner", bound=HasLog)
+
+
+class Round(Generic[Owner]):
+    """One write to the journal.
+
+    Attributes:
+        accepted: each log's end offset and truncation count, for `PartitionLog.mark_flushed` after the sync.
+        rejected: the logs that need a flush of their own.
+    """
+
+    __slots__ = ("_file", "accepted", "rejected")
+
+    def __init__(self, file: File, accepted: list[tuple[Owner, int, int]], rejected: list[Owner]) -> None:
+        self._file = file
+        self.accepted = accepted
+        self.rejected = rejected
+
+    def sync(self) -> None:
+        """Make the round durable."""
+        about_to_sync()
+        self._file.sync()
+
+
+class _CoveredLog(NamedTuple):
+    sync_lock: threading.Lock
+    paths: list[str]
+
+
+class _JournalFile:
+    """A file during its time under one salt."""
+
+    def __init__(self, file: File, salt: bytes, allocated_bytes: int = 0) -> None:
+        self.file = file
+        self.salt = salt
+        self.allocated_bytes = allocated_bytes
+        self.size_bytes = 0
+        self.is_full = False
+        self.paths: set[str] = set()
+        self.logs: dict[str, _CoveredLog] = {}
+        """By directory."""
+        self.fences: list[str] = []
+
+    def cover(self, log: PartitionLog, path: str) -> None:
+        self.paths.add(path)
+        earlier = self.logs.get(log.directory)
+        self.logs[log.directory] = _CoveredLog(log.files.sync_lock, [*(earlier.paths if earlier else ()), path])
+
+
+class Journal:
+    """A new, empty journal.
+
+    Args:
+        seed: random bytes, from which the salts are derived.
+        check_usable: raises if a write or sync in the log directory has failed.
+    """
+
+    def __init__(
+        self,
+        filesystem: Filesystem,
+        log_directory: str,
+        *,
+        size_bytes_max: int,
+        seed: bytes,
+        space: DiskSpace,
+        check_usable: Callable[[], None],
+    ) -> None:
+        self.directory = join(log_directory, JOURNAL_DIRECTORY)
+        self.written_bytes = 0
+        self._filesystem = filesystem
+        self._log_directory = log_directory
+        self._size_bytes_max = size_bytes_max
+        self._seed = seed
+        self._space = space
+        self._check_usable = check_usable
+        self._fence_epoch = 0
+        self._retiring = threading.RLock()
+        self._is_closed = False
+        filesystem.make_dir(self.directory)
+        self._active, self._other = self._create_file(), self._create_file()
+        filesystem.sync_dir(self.directory)
+        filesystem.sync_dir(log_directory)
+
+    def _create_file(self) -> _JournalFile:
+        salt = self._next_salt()
+        return _JournalFile(self._filesystem.open(self._path(salt), create=True), salt)
+
+    def _next_salt(self) -> bytes:
+        self._seed = hashlib.sha256(self._seed).digest()
+        return self._seed[:SALT_SIZE_BYTES]
+
+    def _path(self, salt: bytes) -> str:
+        return join(self.directory, file_name(salt))
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the entries that a restart would replay."""
+        return self._active.size_bytes + self._other.size_bytes
+
+    @property
+    def needs_checkpoint(self) -> bool:
+        """Whether the active file is three quarters full."""
+        return 4 * self._active.size_bytes > 3 * self._file_bytes_max
+
+    @property
+    def _file_bytes_max(self) -> int:
+        return min(self._size_bytes_max, self._space.reserve_bytes // RESERVE_SHARE) // 2
+
+    def write(self, owners: Iterable[Owner]) -> Round[Owner]:
+        """Copy the unflushed bytes of these logs with one write. The previous round must have been synced."""
+        active, fence_epoch = self._active, self._fence_epoch
+        salt, paths = active.salt, active.paths
+        written: list[tuple[Owner, int, int]] = []
+        rejected: list[Owner] = []
+        parts: list[bytes] = []
+        for owner in owners:
+            log = owner.log
+            data = log.unflushed(DATA_SIZE_BYTES_MAX)
+            segment = log.files.segments.active
+            if not data or segment is None:
+                rejected.append(owner)
+                continue
+            if segment.path not in paths:
+                active.cover(log, segment.path)
+            size = len(data)
+            topic_id, index = log.topic_id_partition
+            data = (
+                FIELDS.pack(size, fence_epoch, topic_id, index, segment.base_offset, segment.size_bytes - size) + data
+            )
+            parts.append(PREFIX.pack(salt, crc_of(data)))
+            parts.append(data)
+            written.append((owner, log.log_end_offset, log.files.cut_count))
+        if parts and not self._append(active, b"".join(parts)):
+            probe("storage.journal.full")
+            return Round(active.file, [], [*rejected, *(owner for owner, _, _ in written)])
+        return Round(active.file, written, rejected)
+
+    def _append(self, active: _JournalFile, data: bytes) -> bool:
+        """Returns false if there is no room."""
+        end = active.size_bytes + len(data)
+        try:
+            if active.is_full or (end > active.allocated_bytes and not self._grow(active, end)):
+                return False
+            active.file.write_at(active.size_bytes, data)
+        except OSError as error:
+            if not is_disk_full(error):
+                raise
+            active.is_full = True
+            return False
+        active.size_bytes = end
+        self.written_bytes += len(data)
+        return True
+
+    def _grow(self, active: _JournalFile, end: int) -> bool:
+        step = min(max(active.allocated_bytes, GROWTH_BYTES_MIN), GROWTH_BYTES_MAX)
+        target = min(end + step, self._file_bytes_max)
+        if end > target or not self._space.may_reserve(target - active.allocated_bytes):
+            return False
+        try:
+            active.file.preallocate(target)
+        except OSError:
+            return False  # nothing is written yet, so this is no failure
+        active.allocated_bytes = target
+        return True
+
+    def fence(self, log: PartitionLog) -> None:
+        """Void a log's entries, because it is about to be truncated or replaces a deleted one. Blocks on the disk."""
+        covered = [file.logs[log.directory] for file in (self._other, self._active) if log.directory in file.logs]
+        if not covered:
+            return
+        probe("storage.journal.fenced")
+        self._write_back(covered)
+        path = join(self.directory, fence_name(log.topic_id_partition, self._fence_epoch))
+        self._fence_epoch += 1
+        failpoint("storage.journal.before_fence")
+        self._filesystem.open(path, create=True).close()
+        self._active.fences.append(path)
+        self._filesystem.sync_dir(self.directory)
+        self._active.paths.difference_update(*(one.paths for one in covered))
+        self._active.logs.pop(log.directory, None)
+
+    def rotate(self) -> bool:
+        """Continue in the other file. Returns false if that one is not retired yet."""
+        if self._other.logs or self._other.fences:
+            return False
+        if self._active.logs or self._active.fences:
+            self._active, self._other = self._other, self._active
+        return True
+
+    def retire(self) -> None:
+        """Sync the segments that were written before `rotate`, and invalidate their entries."""
+        with self._retiring:
+            old = self._other
+            if self._is_closed or not (old.logs or old.fences):
+                return
+            self._write_back(list(old.logs.values()))
+            failpoint("storage.journal.retire.before_rename")
+            salt = self._next_salt()
+            self._filesystem.rename(self._path(old.salt), self._path(salt))
+            old.salt = salt  # in case this is tried again
+            self._filesystem.sync_dir(self.directory)
+            failpoint("storage.journal.retire.before_remove_fences")
+            for path in old.fences:
+                self._filesystem.remove(path)
+            self._other = _JournalFile(old.file, salt, old.allocated_bytes)
+
+    def _write_back(self, logs: Sequence[_CoveredLog]) -> None:
+        """Sync by path, which also covers logs that have been quarantined."""
+        paths = list(dict.fromkeys(path for log in logs for path in log.paths))
+        directories: dict[str, None] = {}
+        for start in range(0, len(paths), OPEN_FILES_MAX):
+            with ExitStack() as stack:
+                files = []
+                for path in paths[start : start + OPEN_FILES_MAX]:
+                    try:
+                        files.append(stack.enter_context(closing(self._filesystem.open(path))))
+                    except FileNotFoundError:
+                        directories[path.rpartition("/")[0]] = None
+                sync_files(files)
+        self._sync_deletions(list(directories))
+        # A new descriptor misses a write error that another sync has just received, so wait for that one's result.
+        for log in logs:
+            with log.sync_lock:
+                pass
+        self._check_usable()
+
+    def _sync_deletions(self, directories: Sequence[str]) -> None:
+        """A deleted segment must not return after a power loss, because it would lack its entries."""
+        is_log_deleted = False
+        for directory in directories:
+            try:
+                self._filesystem.sync_dir(directory)
+            except FileNotFoundError:
+                is_log_deleted = True
+        if is_log_deleted:
+            self._filesystem.sync_dir(self._log_directory)
+
+    def close(self, *, clean: bool) -> None:
+        """Release the files; idempotent. With `clean`, sync the segments and remove the journal."""
+        with self._retiring:
+            self._is_closed = True
+            self._active.file.close()
+            self._other.file.close()
+            if clean:
+                self._write_back([*self._other.logs.values(), *self._active.logs.values()])
+                discard_journal(self._filesystem, self._log_directory)
