@@ -10,6 +10,7 @@ from __future__ import annotations
 from logcluster.model.errors import CorruptMessage, UnsupportedVersion
 from logcluster.record.batch import BatchHeader, check_crc, read_header
 from logcluster.sim.disk import SimulatedDisk
+from logcluster.sim.invariants.durable_journal import DurableEntries
 from logcluster.sim.invariants.view import StoredFile, stored_file, stored_names
 
 LOG_SUFFIX = ".log"
@@ -19,7 +20,7 @@ class StoredLogWalk:
     """A position in the log of one partition directory.
 
     Args:
-        durable: see only data that would survive a power loss now, and only batches with a valid checksum.
+        durable: see only batches with a valid checksum that would survive a power loss, in a segment or the journal.
 
     Attributes:
         is_compacted: offsets may be missing, and segments may have been merged since the walk passed them.
@@ -31,6 +32,7 @@ class StoredLogWalk:
         "_disk",
         "_file",
         "_is_durable",
+        "_journal",
         "_position",
         "_size",
         "is_compacted",
@@ -41,6 +43,7 @@ class StoredLogWalk:
         self._disk = disk
         self._directory = directory
         self._is_durable = durable
+        self._journal = DurableEntries(disk, directory) if durable else None
         self.is_compacted = False
         self._file: StoredFile | None = None
         self._base = -1
@@ -64,8 +67,9 @@ class StoredLogWalk:
                 if not self._open_segment():
                     return None
                 continue
-            data = file.data
-            header = self._header(data)
+            header = self._header(file.data, self._position)
+            if header is None and self._journal and (data := self._journal.bytes_at(self._base, self._position)):
+                header = self._header(data, 0)
             if header is not None:
                 self._size = header.size_bytes
                 self._position += header.size_bytes
@@ -77,7 +81,7 @@ class StoredLogWalk:
                 return None
 
     def bytes_of_last(self) -> bytes:
-        """The batch that `next` returned last."""
+        """The batch that `next` returned last; not for a durable walk."""
         assert self._file is not None
         return bytes(self._file.data[self._position - self._size : self._position])
 
@@ -86,8 +90,7 @@ class StoredLogWalk:
         data = self.bytes_of_last()
         return check_crc(data, 0, read_header(data))
 
-    def _header(self, data: bytearray) -> BatchHeader | None:
-        position = self._position
+    def _header(self, data: bytes | bytearray, position: int) -> BatchHeader | None:
         try:
             header = read_header(data, position)
         except (CorruptMessage, UnsupportedVersion):
