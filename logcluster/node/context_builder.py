@@ -77,6 +77,7 @@ class ContextBuilder:
             quorum_leader=lambda: self._quorum.leader_id,
             is_clean_shutdown=is_clean_shutdown,
         )
+        broker.replicas.turn_end = self._turn_end
         if security.identity is not None:
             peer_connections = PeerConnections(self._channels)
             stack.push_async_callback(peer_connections.close)

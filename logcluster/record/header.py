@@ -66,6 +66,7 @@ TRANSACTIONAL_FLAG: Final = 0x10
 CONTROL_FLAG: Final = 0x20
 
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
+_unpack_header: Final = _HEADER.unpack_from
 _STAMP: Final = struct.Struct(">qii")
 _UNCHECKED: Final = struct.Struct(">qiibI")
 """The part that the checksum does not cover, and the checksum."""
@@ -164,32 +165,25 @@ def read_header(data: Buffer, position: int = 0) -> BatchHeader:
         CorruptMessage: fewer than 61 bytes are left, or sizes and counts are impossible (zeros are).
         UnsupportedVersion: the magic byte is not 2.
     """
-    if len(data) - position < HEADER_SIZE_BYTES:
-        raise CorruptMessage("a batch header is truncated", size_bytes=max(0, len(data) - position))
-    (
-        base_offset, length, leader_epoch, magic, crc, attributes, last_offset_delta, base_timestamp_ms,
-        max_timestamp_ms, producer_id, producer_epoch, base_sequence, record_count,
-    ) = _HEADER.unpack_from(data, position)  # fmt: skip
-    size_bytes = length + LENGTH_PREFIX_SIZE_BYTES
-    if not HEADER_SIZE_BYTES <= size_bytes <= BATCH_SIZE_BYTES_MAX:
+    try:
+        fields = [*_unpack_header(data, position)]
+    except struct.error:
+        raise CorruptMessage("a batch header is truncated", size_bytes=max(0, len(data) - position)) from None
+    fields[1] = size_bytes = fields[1] + LENGTH_PREFIX_SIZE_BYTES
+    header = _new_tuple(BatchHeader, fields)
+    if size_bytes < HEADER_SIZE_BYTES or size_bytes > BATCH_SIZE_BYTES_MAX:
         raise CorruptMessage(f"invalid batch size: {size_bytes} bytes", size_bytes=size_bytes, position=position)
-    if magic != MAGIC:
-        raise UnsupportedVersion(f"record format {magic} is not supported", magic=magic)
-    if last_offset_delta < 0 or record_count < 0 or record_count > last_offset_delta + 1 or base_offset < 0:
+    if header.magic != MAGIC:
+        raise UnsupportedVersion(f"record format {header.magic} is not supported", magic=header.magic)
+    last_offset_delta, record_count = header.last_offset_delta, header.record_count
+    if last_offset_delta < 0 or record_count < 0 or record_count > last_offset_delta + 1 or header.base_offset < 0:
         raise CorruptMessage(
             "a batch header has invalid offsets or counts",
-            base_offset=base_offset,
+            base_offset=header.base_offset,
             last_offset_delta=last_offset_delta,
             record_count=record_count,
         )
-    # Field by field: slices of the tuple would take twice as long, and every replica reads every header.
-    return _new_tuple(
-        BatchHeader,
-        (
-            base_offset, size_bytes, leader_epoch, magic, crc, attributes, last_offset_delta, base_timestamp_ms,
-            max_timestamp_ms, producer_id, producer_epoch, base_sequence, record_count,
-        ),
-    )  # fmt: skip
+    return header
 
 
 def check_crc(data: Buffer, position: int, header: BatchHeader) -> bool:
@@ -239,7 +233,7 @@ def stamp(data: Buffer, *, base_offset: int, leader_epoch: int, log_append_time_
 
 
 def stamp_all(
-    batches: Iterable[NewBatch], *, base_offset: int, leader_epoch: int, log_append_time_ms: int = -1
+    batches: Iterable[NewBatch], base_offset: int, leader_epoch: int, log_append_time_ms: int = -1
 ) -> tuple[bytes, list[BatchHeader]]:
     """Stamp valid batches so that they follow one another; returns them as one piece, and their headers.
 

@@ -209,6 +209,12 @@ class PartitionLog:
 
     # -- read -------------------------------------------------------------------------------------------------------
 
+    def read_to_end(self, start_offset: int, size_bytes_max: int) -> bytes:
+        """All appends from the one at `start_offset`, if they are in memory and no larger; otherwise, nothing."""
+        if self._health.failure is not None or start_offset < self.log_start_offset:
+            return b""
+        return self._tail.since(start_offset, size_bytes_max)
+
     def read_tail(self, start_offset: int, *, size_bytes_max: int, end_offset: int) -> LogRead | None:
         """As `read`, from memory only: None when the offset is no longer there and `read` must be asked.
 
@@ -283,9 +289,8 @@ class PartitionLog:
         self,
         data: bytes,
         headers: Sequence[BatchHeader] | None = None,
-        *,
-        allow_gap: bool = False,
         now_ms: int | None = None,
+        allow_gap: bool = False,
     ) -> None:
         """Append one or more whole batches, stamped with offset and leader epoch; visible to readers at once.
 
@@ -304,34 +309,38 @@ class PartitionLog:
             self._health.check_usable()
         if headers is None:
             headers = whole_batches(data)
-        base_offset = headers[0].base_offset
-        expected = self.log_end_offset
-        latest_epoch = self._history.latest_epoch
+        end_offset = self.log_end_offset
         for header in headers:
-            if header.attributes & TRANSACTIONAL_FLAG and header.base_offset < self._history.transactions_from:
-                self.files.expect_transactions(header.base_offset)
-            if header.base_offset != expected:
-                self._check_gap(header.base_offset, expected, allow_gap=allow_gap)
-            if header.leader_epoch != latest_epoch:
-                latest_epoch = header.leader_epoch
-                self._history.assign(latest_epoch, header.base_offset)
-            expected = header.base_offset + header.last_offset_delta + 1
+            if (
+                header.base_offset != end_offset
+                or header.leader_epoch != self._history.latest_epoch
+                or header.attributes & TRANSACTIONAL_FLAG
+            ):
+                self._extend_history(header, end_offset, allow_gap)
+                end_offset = header.base_offset
+            end_offset += header.last_offset_delta + 1
         try:
-            active = self._segments.active
+            active, config = self._segments.active, self._config
             if active is None:
                 active = self.files.add_segment(self.log_end_offset)
-            elif active.size_bytes and must_roll(active, self._config, len(data), expected, headers[-1], now_ms):
+            elif must_roll(active, config, len(data), end_offset, header, now_ms) and active.size_bytes:
                 active = self._roll(active)
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
-            active.append(data, headers, self._config, self.space)
-            if now_ms is not None:
-                active.note_write(now_ms, len(data))
+            active.append(data, headers, config, self.space, now_ms)
             failpoint("storage.log.append.after_write")
         except OSError as error:
             raise self._append_failed(error) from error
-        self._tail.append(data, base_offset, expected, previous_end=self.log_end_offset)
-        self.log_end_offset = expected
+        self._tail.append(data, headers[0].base_offset, end_offset)
+        self.log_end_offset = end_offset
+
+    def _extend_history(self, header: BatchHeader, expected_offset: int, allow_gap: bool) -> None:
+        if header.attributes & TRANSACTIONAL_FLAG and header.base_offset < self._history.transactions_from:
+            self.files.expect_transactions(header.base_offset)
+        if header.base_offset != expected_offset:
+            self._check_gap(header.base_offset, expected_offset, allow_gap=allow_gap)
+        if header.leader_epoch != self._history.latest_epoch:
+            self._history.assign(header.leader_epoch, header.base_offset)
 
     def _append_failed(self, error: OSError) -> LogClusterError:
         """A full disk is no failure while nothing of the batch is left: no part of it was synced or counted."""

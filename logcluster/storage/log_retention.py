@@ -34,14 +34,15 @@ def must_roll(
     active: Segment, config: LogConfig, size_bytes: int, next_offset: int, last: BatchHeader, now_ms: int | None
 ) -> bool:
     """Whether batches of `size_bytes` up to `next_offset`, ending with `last`, begin a new segment."""
-    return (
+    if (
         active.size_bytes + size_bytes > config.segment_bytes
         or active.batch_count >= config.segment_batches_max
         or next_offset - active.base_offset > RELATIVE_OFFSET_MAX
-        or (
-            spans_too_much_time(active, last.max_timestamp_ms, config.segment_ms, now_ms) and not _is_late(last, now_ms)
-        )
-    )
+    ):
+        return True
+    if now_ms is not None and 0 <= now_ms - active.first_timestamp_ms <= config.segment_ms < active.first_timestamp_ms:
+        return False  # the first timestamp is plausible, and no other can be late enough
+    return spans_too_much_time(active, last.max_timestamp_ms, config.segment_ms, now_ms) and not _is_late(last, now_ms)
 
 
 def _is_late(header: BatchHeader, now_ms: int | None) -> bool:
@@ -59,8 +60,6 @@ def spans_too_much_time(active: Segment, timestamp_ms: int, segment_ms: int, now
     began_ms = active.first_timestamp_ms
     if now_ms is None:
         return began_ms >= 0 and timestamp_ms - began_ms > segment_ms
-    if now_ms // 2 <= began_ms <= timestamp_ms <= now_ms:  # both are plausible, as in nearly every append
-        return timestamp_ms - began_ms > segment_ms
     if not is_plausible(began_ms, now_ms):
         began_ms = active.began_ms if is_plausible(active.began_ms, now_ms) else 0
     if not is_plausible(timestamp_ms, now_ms):

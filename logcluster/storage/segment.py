@@ -14,7 +14,7 @@ from typing import Final
 
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptLog
-from logcluster.model.invariants import invariant
+from logcluster.model.invariants import InvariantViolation
 from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord, read_marker
@@ -214,70 +214,57 @@ class Segment:
         return file
 
     def append(
-        self, data: Data, headers: Sequence[BatchHeader], config: LogConfig, space: DiskSpace | None = None
+        self,
+        data: Data,
+        headers: Sequence[BatchHeader],
+        config: LogConfig,
+        space: DiskSpace | None = None,
+        now_ms: int | None = None,
     ) -> None:
         """Write whole batches at the end; `headers` are those of `data`, in order.
 
         When the disk is full, nothing of them is left in the file.
         """
-        position = self.size_bytes
-        end = position + len(data)
+        start = position = self.size_bytes
+        end = start + len(data)
         file = self.file or self.open_for_append()
         if end > self._allocated_bytes and config.preallocate:
             self._reserve(file, end, config, space)
         try:
-            file.write_at(position, data)
+            file.write_at(start, data)
         except OSError as error:
             if is_disk_full(error):
-                file.truncate(position)
-                self._allocated_bytes = position
+                file.truncate(start)
+                self._allocated_bytes = start
             raise
-        noted_size_bytes = self._note_all(position, headers, config.index_interval_bytes)
-        invariant(
-            noted_size_bytes == len(data),
-            "the batch headers must account for every byte",
-            end=end,
-            noted=noted_size_bytes,
-        )
         for header in headers:
+            self.note(position, header, config.index_interval_bytes)
             if header.attributes & CONTROL_FLAG:
-                self._note_markers(data, headers)
-                break
+                self.note_marker(
+                    read_marker(bytes(data[position - start : position - start + header.size_bytes]), header)
+                )
+            position += header.size_bytes
+        if position != end:
+            raise InvariantViolation("the batch headers must account for every byte", end=end, noted=position)
         self.size_bytes = end
+        if now_ms is not None:
+            self.appended_ms = now_ms
+            if not start or not 0 <= now_ms - self.max_timestamp_ms < self.max_timestamp_ms:
+                self._note_write(now_ms, is_first=not start)
 
-    def note(self, position: int, header: BatchHeader, *, index_interval_bytes: int) -> None:
+    def note(self, position: int, header: BatchHeader, index_interval_bytes: int) -> None:
         """Account for a batch that is in the file at `position`."""
-        self._note_all(position, (header,), index_interval_bytes)
-
-    def _note_all(self, position: int, headers: Sequence[BatchHeader], index_interval_bytes: int) -> int:
-        """Account for batches that follow one another from `position` on; returns how large they are."""
-        begin = position
+        base_offset, timestamp_ms = header.base_offset, header.max_timestamp_ms
         index = self.index if self._index is None else self._index
-        next_indexed = index.last_position + index_interval_bytes
-        newest_ms = self.max_timestamp_ms
-        for header in headers:
-            if position >= next_indexed:
-                index.append(header.base_offset, position, newest_ms)
-                next_indexed = position + index_interval_bytes
-            timestamp_ms = header.max_timestamp_ms
-            if not position:
-                self.first_timestamp_ms = timestamp_ms
-            if timestamp_ms > newest_ms:
-                newest_ms = timestamp_ms
-                self.max_timestamp_offset = header.base_offset
-            position += header.size_bytes
-        self.max_timestamp_ms = newest_ms
-        self.next_offset = headers[-1].next_offset
-        self.batch_count += len(headers)
-        return position - begin
-
-    def _note_markers(self, data: Data, headers: Sequence[BatchHeader]) -> None:
-        """Account for the markers among batches that were just noted."""
-        position = 0
-        for header in headers:
-            if header.attributes & CONTROL_FLAG:
-                self.note_marker(read_marker(bytes(data[position : position + header.size_bytes]), header))
-            position += header.size_bytes
+        if position - index.last_position >= index_interval_bytes:
+            index.append(base_offset, position, self.max_timestamp_ms)
+        elif not position:
+            self.first_timestamp_ms = timestamp_ms
+        if timestamp_ms > self.max_timestamp_ms:
+            self.max_timestamp_ms = timestamp_ms
+            self.max_timestamp_offset = base_offset
+        self.next_offset = base_offset + header.last_offset_delta + 1
+        self.batch_count += 1
 
     def note_marker(self, marker: ControlRecord | None) -> None:
         """Account for what the batch that was noted last says of a transaction."""
@@ -312,10 +299,9 @@ class Segment:
         """When the last batch was written, by the machine's clock unless that was behind; asks the disk."""
         return max(self._filesystem.modified_ms(self.path), self.appended_ms)
 
-    def note_write(self, now_ms: int, size_bytes: int) -> None:
-        """Record the time of the append of the last `size_bytes`."""
-        self.appended_ms = now_ms
-        if self.size_bytes == size_bytes:
+    def _note_write(self, now_ms: int, *, is_first: bool) -> None:
+        """Keep the times by which a segment ages if its timestamps are implausible."""
+        if is_first:
             self.began_ms = now_ms
         if not is_plausible(self.max_timestamp_ms, now_ms + _RESTART_MS_MIN):
             # After a crash, the segment ages by the time of its file, and the machine's clock may be behind.

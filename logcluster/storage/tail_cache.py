@@ -1,8 +1,11 @@
 """Keeps the recently appended bytes of all logs of a broker in memory, within one budget.
 
-Consumers and followers that keep up are served from here without file access. The cache evicts the oldest entry of all
-logs, or of one log if that log exceeds its own limit. An entry holds the batches of one append. It never spans two
-segments, and it is dropped when the log truncates, deletes or compacts its records.
+Consumers and followers that keep up are served from here without file access. The cache evicts the oldest entries of
+all logs, or of one log if that log exceeds its own limit. It knows their age only by generation, so an append costs
+one note and an eviction drops many entries at once.
+
+An entry holds the batches of one append. It never spans two segments, and it is dropped when the log truncates,
+deletes or compacts its records.
 """
 
 from __future__ import annotations
@@ -12,79 +15,99 @@ from collections import deque
 from typing import Final
 
 from logcluster.model.limits import TAIL_CACHE_SIZE_BYTES_MAX
+from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.storage.batch_scan import LogRead, take_batches
 
 _ENTRY_OVERHEAD_BYTES: Final = 200
 """What an entry costs beside its bytes, so that many small appends count too."""
-_COMPACT_AFTER: Final = 1024
+GENERATIONS: Final = 8
+"""The budget holds this many generations."""
 
 
 class TailCache:
-    """The budget that the logs of a broker share, and the order in which their entries were added."""
+    """The budget that the logs of a broker share.
 
-    __slots__ = ("_order", "entry_count", "size_bytes", "size_bytes_max")
+    Attributes:
+        generation: the end offset of each log that has appended in the current generation.
+        added_bytes, removed_bytes: totals, which the tails count.
+        trim_at_bytes: a tail calls `trim` when `added_bytes` exceeds it.
+    """
+
+    __slots__ = (
+        "_generation_start_bytes", "_generations", "_size_bytes_max", "added_bytes", "generation", "removed_bytes",
+        "trim_at_bytes",
+    )  # fmt: skip
 
     def __init__(self, *, size_bytes_max: int = TAIL_CACHE_SIZE_BYTES_MAX) -> None:
-        self.size_bytes_max = size_bytes_max
-        self.size_bytes = 0
-        self.entry_count = 0
-        self._order: deque[tuple[LogTail, int]] = deque()
+        self.generation: dict[LogTail, int] = {}
+        self.added_bytes = self.removed_bytes = self.trim_at_bytes = 0
+        self._size_bytes_max = size_bytes_max
+        self._generations = deque([self.generation])
+        self._generation_start_bytes = 0
 
-    def added(self, tail: LogTail, serial: int, size_bytes: int) -> None:
-        """Note a new entry of `tail` and drop the oldest ones beyond the budget."""
-        self.size_bytes += size_bytes
-        self.entry_count += 1
-        order = self._order
-        order.append((tail, serial))
-        while self.size_bytes > self.size_bytes_max and order:
-            oldest, oldest_serial = order.popleft()
-            oldest.drop_through(oldest_serial)
-        if len(order) > 2 * self.entry_count + _COMPACT_AFTER:
-            self._order = deque(item for item in order if item[0].holds(item[1]))
+    @property
+    def size_bytes(self) -> int:
+        return self.added_bytes - self.removed_bytes
+
+    @property
+    def size_bytes_max(self) -> int:
+        return self._size_bytes_max
 
     def resize(self, size_bytes_max: int) -> None:
         """Change the budget, and drop the oldest entries beyond it."""
-        self.size_bytes_max = size_bytes_max
-        while self.size_bytes > size_bytes_max and self._order:
-            oldest, serial = self._order.popleft()
-            oldest.drop_through(serial)
+        self._size_bytes_max = size_bytes_max
+        self.trim()
 
-    def removed(self, entry_count: int, size_bytes: int) -> None:
-        """Note that entries left a tail."""
-        self.entry_count -= entry_count
-        self.size_bytes -= size_bytes
+    def trim(self) -> None:
+        """Start a new generation if this one is full, and drop the oldest entries beyond the budget."""
+        budget, generations = self._size_bytes_max, self._generations
+        if self.added_bytes - self._generation_start_bytes > budget // GENERATIONS:
+            self._generation_start_bytes, self.generation = self.added_bytes, {}
+            generations.append(self.generation)
+            if len(generations) > 2 * GENERATIONS:  # the logs' own limits have kept the cache below its budget
+                newer, oldest = generations[1], generations.popleft()
+                oldest.update(newer)
+                generations[0] = oldest
+        while self.added_bytes - self.removed_bytes > budget:
+            if generations[0]:
+                tail, end_offset = generations[0].popitem()
+                tail.drop_below(end_offset)
+            else:
+                generations.popleft()
+        self.trim_at_bytes = min(self.removed_bytes + budget, self._generation_start_bytes + budget // GENERATIONS)
+
+    def forget(self, tail: LogTail) -> None:
+        """Release a tail that is empty."""
+        for generation in tuple(self._generations):
+            generation.pop(tail, None)
 
 
 class LogTail:
     """The newest appends of one log, contiguous up to its end."""
 
-    __slots__ = ("_bases", "_cache", "_data", "_head", "_next_offsets", "_serial_base", "size_bytes", "size_bytes_max")
+    __slots__ = ("_bases", "_cache", "_data", "_next_offsets", "size_bytes", "size_bytes_max")
 
     def __init__(self, cache: TailCache, *, size_bytes_max: int) -> None:
         self._cache = cache
         self._bases: list[int] = []
         self._next_offsets: list[int] = []
         self._data: list[bytes] = []
-        self._head = 0  # entries before it are dropped
-        self._serial_base = 0  # serial of the entry at index 0
         self.size_bytes = 0
         self.size_bytes_max = size_bytes_max
 
-    def append(self, data: bytes, base_offset: int, next_offset: int, *, previous_end: int) -> None:
-        """Add what was appended to a log that ended at `previous_end`; what does not reach there is forgotten."""
-        size_bytes = len(data) + _ENTRY_OVERHEAD_BYTES
-        if size_bytes > self.size_bytes_max:
-            self.clear()
-            return
-        if self._next_offsets and self._next_offsets[-1] != previous_end:
-            self.clear()
+    def append(self, data: bytes, base_offset: int, next_offset: int) -> None:
+        """Add the log's next append."""
         self._bases.append(base_offset)
         self._next_offsets.append(next_offset)
         self._data.append(data)
+        cache, size_bytes = self._cache, len(data) + _ENTRY_OVERHEAD_BYTES
+        cache.generation[self] = next_offset
+        cache.added_bytes += size_bytes
         self.size_bytes += size_bytes
         while self.size_bytes > self.size_bytes_max:
-            self._drop_oldest()
-        self._cache.added(self, self._serial_base + len(self._data) - 1, size_bytes)
+            self._drop(slice(len(self._data) // 32 + 1))
+        if cache.added_bytes > cache.trim_at_bytes:
+            cache.trim()
 
     def read(self, start_offset: int, *, size_bytes_max: int, end_offset: int) -> LogRead | None:
         """Whole batches from the one that holds `start_offset`; None when it is not in memory.
@@ -92,10 +115,10 @@ class LogTail:
         Nothing at or after `end_offset` is returned; at least one batch is, even when it is larger.
         """
         bases, next_offsets, data = self._bases, self._next_offsets, self._data
-        head, count = self._head, len(bases)
-        if head == count or start_offset < bases[head]:
+        count = len(bases)
+        if not count or start_offset < bases[0]:
             return None
-        index = count - 1 if start_offset >= bases[-1] else bisect_right(bases, start_offset, head) - 1
+        index = count - 1 if start_offset >= bases[-1] else bisect_right(bases, start_offset) - 1
         if next_offsets[index] <= start_offset:  # in a gap between two entries
             index += 1
             if index == count:
@@ -129,55 +152,30 @@ class LogTail:
         if bases and bases[-1] == offset:
             data = self._data[-1]
             return data if len(data) <= size_bytes_max else b""
-        index = bisect_right(bases, offset, self._head) - 1
-        if index < self._head or bases[index] != offset:
+        index = bisect_right(bases, offset) - 1
+        if index < 0 or bases[index] != offset or (len(bases) - index) * HEADER_SIZE_BYTES > size_bytes_max:
             return b""
         parts = self._data[index:]
         return b"".join(parts) if sum(map(len, parts)) <= size_bytes_max else b""
 
     def drop_below(self, offset: int) -> None:
         """Forget entries that end at or below `offset`, because the log has deleted or rewritten their records."""
-        while self._head < len(self._data) and self._next_offsets[self._head] <= offset:
-            self._drop_oldest()
+        self._drop(slice(bisect_right(self._next_offsets, offset)))
 
     def truncate_to(self, offset: int) -> None:
-        """Forget entries that reach beyond `offset`.
-
-        Of an entry of several batches some may stay in the log; the next append finds that the rest ends too early.
-        """
-        while len(self._bases) > self._head and self._next_offsets[-1] > offset:
-            size_bytes = len(self._data.pop()) + _ENTRY_OVERHEAD_BYTES
-            self._bases.pop()
-            self._next_offsets.pop()
-            self.size_bytes -= size_bytes
-            self._cache.removed(1, size_bytes)
-        # The serials of what was cut may be given again: what stays noted under them is dropped a little early.
+        """Forget entries that reach beyond `offset`, and all of them if the rest does not end there."""
+        self._drop(slice(bisect_right(self._next_offsets, offset), None))
+        if self._next_offsets[-1:] != [offset]:
+            self.clear()
 
     def clear(self) -> None:
         """Forget everything."""
-        self._cache.removed(len(self._data) - self._head, self.size_bytes)
-        self._serial_base += len(self._data)
-        self._bases, self._next_offsets, self._data = [], [], []
-        self._head = 0
-        self.size_bytes = 0
+        self._drop(slice(None))
+        self._cache.forget(self)
 
-    def drop_through(self, serial: int) -> None:
-        """Forget entries up to the one with this serial; for the cache."""
-        while self._serial_base + self._head <= serial and self._head < len(self._data):
-            self._drop_oldest()
-
-    def holds(self, serial: int) -> bool:
-        """Whether the entry with this serial is still here; for the cache."""
-        return self._serial_base + self._head <= serial < self._serial_base + len(self._data)
-
-    def _drop_oldest(self) -> None:
-        head = self._head
-        size_bytes = len(self._data[head]) + _ENTRY_OVERHEAD_BYTES
-        self._data[head] = b""
-        self._head = head = head + 1
+    def _drop(self, entries: slice) -> None:
+        dropped = self._data[entries]
+        size_bytes = sum(map(len, dropped)) + len(dropped) * _ENTRY_OVERHEAD_BYTES
+        del self._bases[entries], self._next_offsets[entries], self._data[entries]
         self.size_bytes -= size_bytes
-        self._cache.removed(1, size_bytes)
-        if head > _COMPACT_AFTER and head * 2 > len(self._data):
-            del self._bases[:head], self._next_offsets[:head], self._data[:head]
-            self._serial_base += head
-            self._head = 0
+        self._cache.removed_bytes += size_bytes

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from itertools import starmap
 from typing import Any, Final, NamedTuple, cast
 
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
@@ -59,29 +60,25 @@ def decode_data(payload: Buffer) -> list[PartitionNews]:
     Raises:
         ValueError: it is damaged.
     """
-    end = len(payload)
-    if end < _DATA.size:
-        raise ValueError("a replica stream message is truncated")
-    _, count = _DATA.unpack_from(payload)
-    position = _DATA.size
     source = payload if type(payload) is bytes else memoryview(payload)  # so that large batches are copied once
+    unpack, fields_size, position = _PARTITION.unpack_from, _PARTITION.size, _DATA.size
     partitions: list[PartitionNews] = []
-    for _ in range(count):
-        start = position + _PARTITION.size
-        if start > end:
-            raise ValueError("a replica stream message is truncated")
-        handle, high_watermark, log_start_offset, log_end_offset, size = _PARTITION.unpack_from(payload, position)
-        position = start + size
-        partitions.append((handle, bytes(source[start:position]), high_watermark, log_start_offset, log_end_offset))
-    if position != end:
+    try:
+        for _ in range(_DATA.unpack_from(payload)[1]):
+            handle, high_watermark, log_start_offset, log_end_offset, size = unpack(payload, position)
+            position += fields_size + size
+            batches = bytes(source[position - size : position]) if size else b""
+            partitions.append((handle, batches, high_watermark, log_start_offset, log_end_offset))
+    except struct.error:
+        raise ValueError("a replica stream message is truncated") from None
+    if position != len(payload):
         raise ValueError("the size of a replica stream message does not match its header")
     return partitions
 
 
 def encode_reports(reports: Sequence[Progress], credit_bytes: int) -> bytes:
     """Write what `Reports` has."""
-    pack = _PROGRESS.pack
-    return _REPORTS.pack(_FIXED_FIELDS, credit_bytes) + b"".join([pack(*report) for report in reports])
+    return _REPORTS.pack(_FIXED_FIELDS, credit_bytes) + b"".join(starmap(_PROGRESS.pack, reports))
 
 
 def decode_reports(payload: Buffer) -> Reports:
@@ -93,7 +90,7 @@ def decode_reports(payload: Buffer) -> Reports:
     if len(payload) < _REPORTS.size or (len(payload) - _REPORTS.size) % _PROGRESS.size:
         raise ValueError("a replica stream report has an invalid size")
     _, credit_bytes = _REPORTS.unpack_from(payload)
-    return Reports(list(_PROGRESS.iter_unpack(memoryview(payload)[_REPORTS.size :])), credit_bytes)
+    return tuple.__new__(Reports, ([*_PROGRESS.iter_unpack(payload[_REPORTS.size :])], credit_bytes))
 
 
 def news_to_pb(news: PartitionNews) -> pb.PartitionData:

@@ -126,8 +126,10 @@ class FeedSubscription:
     def has_news_without_data(self) -> bool:
         """Is something that the follower has committed, or deleted, without its knowing?"""
         replica = self.replica
-        committed = min(replica.high_watermark, self.next_offset)
-        return self.sent_high_watermark < committed or self.sent_log_start < replica.log.log_start_offset
+        sent = self.sent_high_watermark
+        return (
+            sent < replica.high_watermark and sent < self.next_offset
+        ) or self.sent_log_start < replica.log.log_start_offset
 
     def lacks_only_markers(self) -> bool:
         """Are markers of transactions all that the follower has not been sent? They take next to no room."""
@@ -144,8 +146,11 @@ class FeedSubscription:
         """The high watermark moved."""
         if self.readers_until_ms and self.replica.clock.monotonic_ms() < self.readers_until_ms:
             self.on_append()
-        else:
-            self.feed.high_watermark_moved(self)
+            return
+        unsent = self.feed.unsent_high_watermarks
+        if not unsent:
+            self.feed.send_high_watermarks_later()
+        unsent[self] = None
 
     def expect_readers(self, *, until_ms: int) -> None:
         """Consumers read from this follower, so it needs every high watermark without delay."""
@@ -205,7 +210,7 @@ class ReplicaFeed:
         """What was read from disk, to be sent."""
         self._cold: dict[FeedSubscription, None] = {}
         self._cold_waiter: asyncio.Future[None] | None = None
-        self._unsent_high_watermarks: dict[FeedSubscription, None] = {}
+        self.unsent_high_watermarks: dict[FeedSubscription, None] = {}
         self._high_watermark_timer: asyncio.TimerHandle | None = None
         self._patience_timer: asyncio.TimerHandle | None = None
         self._hello = broker_epoch
@@ -273,7 +278,7 @@ class ReplicaFeed:
                 self._subscribe(subscribe)
 
     def _on_reports(self, reports: Sequence[Progress]) -> None:
-        epoch = self.follower_broker_epoch
+        follower_id, epoch, now_ms = self.follower_id, self.follower_broker_epoch, self._clock.monotonic_ms()
         for handle, reported_offset, log_end_offset, log_start_offset in reports:
             subscription = self._subscriptions.get(handle)
             if subscription is not None:
@@ -284,11 +289,7 @@ class ReplicaFeed:
                 if subscription.is_copying:
                     self.copier.on_report(subscription, reported_offset)
                 subscription.leadership.on_replica_report(
-                    self.follower_id,
-                    broker_epoch=epoch,
-                    reported_offset=reported_offset,
-                    log_end_offset=log_end_offset,
-                    log_start_offset=log_start_offset,
+                    follower_id, epoch, reported_offset, log_end_offset, log_start_offset, now_ms
                 )
 
     @property
@@ -382,11 +383,8 @@ class ReplicaFeed:
 
     # -- from the partitions -------------------------------------------------------------------------------------
 
-    def high_watermark_moved(self, subscription: FeedSubscription) -> None:
-        """Tell the follower, with data if some goes out soon."""
-        if subscription in self.ready:
-            return
-        self._unsent_high_watermarks[subscription] = None
+    def send_high_watermarks_later(self) -> None:
+        """Send those of `unsent_high_watermarks` that no data has carried by then."""
         if self._high_watermark_timer is None:
             self._high_watermark_timer = self._loop.call_later(
                 HIGH_WATERMARK_DELAY_MS / 1000, self._release_high_watermarks
@@ -394,7 +392,7 @@ class ReplicaFeed:
 
     def _release_high_watermarks(self) -> None:
         self._high_watermark_timer = None
-        unsent, self._unsent_high_watermarks = self._unsent_high_watermarks, {}
+        unsent, self.unsent_high_watermarks = self.unsent_high_watermarks, {}
         late = [subscription for subscription in unsent if subscription.has_news_without_data()]
         if late:
             self.ready.update(dict.fromkeys(late))
@@ -430,7 +428,7 @@ class ReplicaFeed:
         self._starved.pop(subscription, None)
         self._cold.pop(subscription, None)
         self.copier.remove(subscription)
-        self._unsent_high_watermarks.pop(subscription, None)
+        self.unsent_high_watermarks.pop(subscription, None)
         leadership = subscription.leadership
         if leadership.subscriptions.get(self.follower_id) is subscription:
             del leadership.subscriptions[self.follower_id]
@@ -476,31 +474,21 @@ class ReplicaFeed:
         """What is ready, within credit, size and number."""
         news, self._read_news = self._read_news, []
         room = min(MESSAGE_SIZE_BYTES_MAX, self._credit_bytes)
+        has_no_room = self._room is _NO_ROOM
         for subscription in self._take_ready():
-            if subscription.is_reading:
+            if subscription.is_reading or (has_no_room and self._is_held_back(subscription, news)):
                 continue
             log = subscription.replica.log
-            log_end_offset = log.log_end_offset
-            data = b""
-            if self._room is _NO_ROOM and self._is_held_back(subscription, news):
-                continue
-            if subscription.next_offset < log_end_offset:
-                if room <= 0:
-                    probe("replication.feed.out_of_credit")
-                    (self._starved if self._credit_bytes <= 0 else self.ready)[subscription] = None
-                    if subscription.sent_high_watermark >= subscription.replica.high_watermark:
-                        continue
-                else:
-                    size_bytes_max = min(PARTITION_SIZE_BYTES_MAX, room)
-                    read = self._read_tail(subscription, size_bytes_max, log_end_offset)
-                    if read is None:
-                        continue
-                    data, subscription.next_offset = read
-                    room -= len(data)
-                    self._credit_bytes -= len(data)
-                    if subscription.next_offset < log_end_offset:
-                        self.ready[subscription] = None
-            news.append(_news(subscription, data))
+            data: bytes | None = b""
+            if subscription.next_offset < log.log_end_offset:
+                size_bytes_max = room if room < PARTITION_SIZE_BYTES_MAX else PARTITION_SIZE_BYTES_MAX
+                if data := log.read_to_end(subscription.next_offset, size_bytes_max):
+                    subscription.next_offset = log.log_end_offset
+                elif (data := self._read_part(subscription, size_bytes_max)) is None:
+                    continue
+                room -= len(data)
+                self._credit_bytes -= len(data)
+            news.append(_news(subscription, data or b""))
         return news
 
     def _take_ready(self) -> Iterable[FeedSubscription]:
@@ -524,10 +512,13 @@ class ReplicaFeed:
             news.append(_news(subscription, b""))
         return True
 
-    def _read_tail(
-        self, subscription: FeedSubscription, size_bytes_max: int, end_offset: int
-    ) -> tuple[bytes, int] | None:
-        """From memory; else hand the subscription to the cold reader, or end it if the log cannot be read there."""
+    def _read_part(self, subscription: FeedSubscription, size_bytes_max: int) -> bytes | None:
+        """The next batches from memory, and the rest later. None if there is nothing to send now."""
+        if size_bytes_max <= 0:
+            probe("replication.feed.out_of_credit")
+            (self._starved if self._credit_bytes <= 0 else self.ready)[subscription] = None
+            return b"" if subscription.sent_high_watermark < subscription.replica.high_watermark else None
+        end_offset = subscription.replica.log.log_end_offset
         try:
             read = subscription.replica.log.read_tail(
                 subscription.next_offset, size_bytes_max=size_bytes_max, end_offset=end_offset
@@ -542,7 +533,10 @@ class ReplicaFeed:
             if self._cold_waiter is not None and not self._cold_waiter.done():
                 self._cold_waiter.set_result(None)
             return None
-        return read.data, read.next_offset
+        subscription.next_offset = read.next_offset
+        if read.next_offset < end_offset:
+            self.ready[subscription] = None
+        return read.data
 
     async def run_cold_reads(self) -> None:
         """Read from disk what has left the memory, one partition after the other; until cancelled."""

@@ -28,6 +28,7 @@ from logcluster.runtime.clock import perf_counter_ns
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.journal.writer import Journal
 from logcluster.storage.log_flush import PendingFlush, run_batched
 
@@ -97,13 +98,16 @@ class Flusher:
             scope.spawn(self._work(), name=f"flusher-{number}")
         scope.spawn(self._write_epochs(), name="epochs")
 
-    def use_journal(self, journal: Journal, fail: Callable[[StorageFailure], object], scope: TaskScope) -> None:
+    def use_journal(
+        self, journal: Journal, fail: Callable[[StorageFailure], object], scope: TaskScope, turn_end: TurnEnd
+    ) -> None:
         """Flush small appends through the journal from now on; idempotent. `fail` must stop all logs."""
         if self._rounds is None and not self._has_stopped:
             self._rounds = JournalRounds(
                 journal,
                 disk=self._disk,
                 scope=scope,
+                turn_end=turn_end,
                 flush_directly=self._flush_directly,
                 on_sync=self._observe,
                 on_failure=fail,

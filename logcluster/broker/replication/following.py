@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.replication.ports import LeaderStream
+from logcluster.broker.replication.ports import LeaderStream, Times
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replicated_batches import check_replicated
 from logcluster.broker.replication.role import Role
@@ -33,13 +33,14 @@ class Following(Role[int]):
     Starting it truncates nothing: only the leader's history decides that, never the high watermark.
     """
 
-    __slots__ = ("_copy_throttle", "_stream", "refusal", "replica", "report_timer", "state")
+    __slots__ = ("_copy_throttle", "_stream", "_unused_epoch_max", "refusal", "replica", "report_timer", "state")
 
     def __init__(self, replica: Replica, registration: PartitionRegistration, stream: LeaderStream) -> None:
         assert registration.leader_id is not None
         super().__init__(registration.leader_id, registration.leader_epoch)
         self.replica = replica
         self._stream = stream
+        self._unused_epoch_max = replica.log.leader_epochs.latest or 0
         self._copy_throttle: int | None = None
         self.refusal: Refuse | None = None
         """Set while the leader lacks records that this replica knows to be committed."""
@@ -106,7 +107,7 @@ class Following(Role[int]):
         self.report_timer = None
         self._stream.on_flushed(self)
 
-    def append(self, data: bytes) -> None:
+    def append(self, data: bytes, times: Times | None = None) -> None:
         """Append whole batches as the leader stamped them, after checking every checksum (P8).
 
         Producers are recorded, never judged.
@@ -118,7 +119,8 @@ class Following(Role[int]):
         """
         replica = self.replica
         log = replica.log
-        headers = check_replicated(data, log, leader_epoch=self.leader_epoch)
+        headers = check_replicated(data, log, self.leader_epoch)
+        wall_ms, now_ms = times or (stamp_ms(replica.clock), replica.clock.monotonic_ms())
         if (
             replica.space is not None
             and replica.space.take(len(data)) is _NO_ROOM
@@ -126,21 +128,19 @@ class Following(Role[int]):
         ):
             probe("replication.follower.full_disk_refused_batches")
             raise DiskFull("this follower's disk is full", topic=replica.topic, partition=replica.index)
-        latest = log.leader_epochs.latest
-        if latest is not None and headers[0].leader_epoch < latest:
+        first = headers[0]
+        if first.leader_epoch < self._unused_epoch_max and first.leader_epoch < (log.leader_epochs.latest or 0):
             probe("replication.follower.unused_epoch_dropped")
             # This replica once led an epoch in which it wrote nothing; what comes now was written before it.
             log.leader_epochs.truncate_from_end(log.log_end_offset)
-        wall_ms = stamp_ms(replica.clock)
-        if headers[0].base_offset < log.log_end_offset:
-            producers = replica.producers.encode_snapshot(headers[0].base_offset) if len(replica.producers) else b""
+        if first.base_offset < log.log_end_offset:
+            producers = replica.producers.encode_snapshot(first.base_offset) if len(replica.producers) else b""
             log.append_across_start(data, headers, now_ms=wall_ms, producers=producers)
             log.high_watermark = replica.high_watermark
         else:
-            log.append(data, headers, allow_gap=True, now_ms=wall_ms)
-        replica.replicated_record_count += sum([header.record_count for header in headers])
+            log.append(data, headers, wall_ms, True)
+        replica.replicated_record_count += replica.record_producers(data, headers, now_ms)
         replica.replicated_size_bytes += len(data)
-        replica.record_producers(data, headers)
         if not replica.is_dirty:
             replica.mark_dirty()
 

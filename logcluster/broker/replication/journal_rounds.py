@@ -19,6 +19,7 @@ from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.journal.writer import Journal, Round
 from logcluster.storage.log_health import storage_failure
 
@@ -46,6 +47,7 @@ class JournalRounds:
         *,
         disk: DiskExecutor,
         scope: TaskScope,
+        turn_end: TurnEnd,
         flush_directly: Callable[[Partition], None],
         on_sync: Callable[[float], None],
         on_failure: Callable[[StorageFailure], object],
@@ -56,6 +58,7 @@ class JournalRounds:
         self._journal = journal
         self._disk = disk
         self._scope = scope
+        self._turn_end = turn_end
         self._flush_directly = flush_directly
         self._on_sync = on_sync
         self._on_failure = on_failure
@@ -67,7 +70,7 @@ class JournalRounds:
     def wake(self) -> None:
         """Start a round soon."""
         self.is_busy = True
-        self._loop.call_soon(self._begin)
+        self._turn_end.add_last(self._begin)
 
     def stop(self) -> None:
         """Start no more rounds."""

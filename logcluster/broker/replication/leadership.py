@@ -24,6 +24,7 @@ from logcluster.broker.replication.ports import (
     LeaderTier,
     PartitionHost,
     StateMachine,
+    Times,
 )
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.role import Role
@@ -190,11 +191,16 @@ class Leadership(Role[int]):
             raise outcome
         return outcome
 
-    def append_all(self, batches: Sequence[NewBatch], *, acks_all: bool) -> list[Appended | LogClusterError]:
+    def append_all(
+        self, batches: Sequence[NewBatch], acks_all: bool, times: Times | None = None
+    ) -> Sequence[Appended | LogClusterError]:
         """As `append` for each of them, in order, but what may be appended is written together.
 
         Returns: for each the place it has, or what `append` would raise.
         """
+        if len(batches) == 1:
+            known = self._judge(batches[0][1], acks_all)
+            return self._write_accepted(batches, acks_all, times) if known is None else [known]
         outcomes: list[Appended | LogClusterError] = []
         accepted: list[NewBatch] = []
         next_of: dict[int, tuple[int, int, int]] = {}
@@ -207,12 +213,12 @@ class Leadership(Role[int]):
                 expected = next_of.get(producer_id)
                 if expected != (header.producer_epoch, header.base_sequence, is_transactional):
                     if expected is not None:  # judged by what is written
-                        outcomes += self._write_accepted(accepted, acks_all=acks_all)
+                        outcomes += self._write_accepted(accepted, acks_all, times)
                         accepted = []
                         next_of.clear()
-                    known = self._judge(header, acks_all=acks_all)
+                    known = self._judge(header, acks_all)
                     if known is not None:
-                        outcomes += self._write_accepted(accepted, acks_all=acks_all)
+                        outcomes += self._write_accepted(accepted, acks_all, times)
                         accepted = []
                         next_of.clear()
                         outcomes.append(known)
@@ -220,12 +226,14 @@ class Leadership(Role[int]):
                 next_sequence = advance_sequence(header.base_sequence, header.record_count)
                 next_of[producer_id] = header.producer_epoch, next_sequence, is_transactional
             accepted.append(new)
-        outcomes += self._write_accepted(accepted, acks_all=acks_all)
+        outcomes += self._write_accepted(accepted, acks_all, times)
         return outcomes
 
-    def _judge(self, header: BatchHeader, *, acks_all: bool) -> Appended | LogClusterError | None:
+    def _judge(self, header: BatchHeader, acks_all: bool) -> Appended | LogClusterError | None:
         """What its producer's earlier batches say of one; None: it may be appended."""
         replica = self.replica
+        if header.producer_id < 0:
+            return None
         if self.is_over:
             return self._over()
         try:
@@ -267,7 +275,9 @@ class Leadership(Role[int]):
     def _being_deleted(self) -> LeaderNotAvailable:
         return LeaderNotAvailable("the queue is being deleted", topic=self.replica.topic, partition=self.replica.index)
 
-    def _write_accepted(self, batches: Sequence[NewBatch], *, acks_all: bool) -> Sequence[Appended | LogClusterError]:
+    def _write_accepted(
+        self, batches: Sequence[NewBatch], acks_all: bool, times: Times | None
+    ) -> Sequence[Appended | LogClusterError]:
         """Write what its producers may append, if there is room for it and, with `acks_all`, a way to commit it."""
         if not batches:
             return ()
@@ -278,12 +288,15 @@ class Leadership(Role[int]):
             replica.check_writable()
             if self.is_being_deleted:
                 raise self._being_deleted()
-            self._take_room(sum([len(batch) for batch, _ in batches]))
+            size_bytes = 0
+            for _, header in batches:
+                size_bytes += header.size_bytes
+            self._take_room(size_bytes)
             if acks_all and (state.has_full_member or state.is_under_min):
                 state.check_can_commit()
             if self.guard is not None:
                 return self.guard.append(batches, self.write_all)
-            return self.write_all(batches)
+            return self.write_all(batches, None, times)
         except LogClusterError as error:
             return [error.with_traceback(None)] * len(batches)
 
@@ -291,6 +304,7 @@ class Leadership(Role[int]):
         self,
         batches: Sequence[NewBatch],
         markers: Mapping[int, ControlRecord | None] | None = None,
+        times: Times | None = None,
         *,
         is_patient: bool = False,
     ) -> list[Appended]:
@@ -305,20 +319,17 @@ class Leadership(Role[int]):
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
         base_offset = log.log_end_offset
-        wall_ms = stamp_ms(clock)
+        wall_ms, now_ms = times or (stamp_ms(clock), clock.monotonic_ms())
         append_time_ms = wall_ms if replica.stamps_append_time else -1
-        data, headers = stamp_all(
-            batches, base_offset=base_offset, leader_epoch=self.leader_epoch, log_append_time_ms=append_time_ms
-        )
+        data, headers = stamp_all(batches, base_offset, self.leader_epoch, append_time_ms)
         try:
-            log.append(data, headers, now_ms=wall_ms)
+            log.append(data, headers, wall_ms)
         except (CorruptLog, DiskFull) as error:
             self._refuse_append(error)
         failpoint("produce.after_append")
         next_offset = log.log_end_offset
         replica.appended_record_count += next_offset - base_offset
         replica.appended_size_bytes += len(data)
-        now_ms = clock.monotonic_ms()
         appended: list[Appended] = []
         for header in headers:
             first_offset = header.base_offset
@@ -329,10 +340,10 @@ class Leadership(Role[int]):
                     header.producer_id,
                     header.producer_epoch,
                     header.base_sequence,
-                    base_offset=first_offset,
-                    last_offset=end_offset - 1,
-                    timestamp_ms=header.max_timestamp_ms,
-                    now_ms=now_ms,
+                    first_offset,
+                    end_offset - 1,
+                    header.max_timestamp_ms,
+                    now_ms,
                 )
                 if header.attributes & TRANSACTIONAL_FLAG:
                     marker = None if markers is None else markers[header.producer_id]
@@ -362,9 +373,8 @@ class Leadership(Role[int]):
             log.append(data, headers, allow_gap=True, now_ms=stamp_ms(clock))
         except (CorruptLog, DiskFull) as error:
             self._refuse_append(error)
-        replica.appended_record_count += sum([header.record_count for header in headers])
+        replica.appended_record_count += replica.record_producers(data, headers, clock.monotonic_ms())
         replica.appended_size_bytes += len(data)
-        replica.record_producers(data, headers)
         state.on_append(log.log_end_offset, clock.monotonic_ms())
         for subscription in self.subscriptions.values():
             subscription.on_append()
@@ -473,7 +483,7 @@ class Leadership(Role[int]):
         """
         if next_offset <= self.replica.high_watermark:
             return False
-        if not len(self.waiters):
+        if not self.waiters.queue:
             self._host.watch_waiters(self)
         self.waiters.add(next_offset, deadline_ms, notify)
         return True
@@ -486,8 +496,7 @@ class Leadership(Role[int]):
         """The high watermark moved: complete who waited for it, in the order of offsets."""
         high_watermark = self.state.high_watermark
         self.replica.commit_to(high_watermark)
-        if len(self.waiters):
-            self.waiters.complete_to(high_watermark)
+        self.waiters.complete_to(high_watermark)
         for subscription in self.subscriptions.values():
             subscription.on_high_watermark()
         for machine in self.machines:
@@ -528,17 +537,20 @@ class Leadership(Role[int]):
     # -- followers -----------------------------------------------------------------------------------------------
 
     def on_replica_report(
-        self, follower_id: int, *, broker_epoch: int, reported_offset: int, log_end_offset: int, log_start_offset: int
+        self,
+        follower_id: int,
+        broker_epoch: int,
+        reported_offset: int,
+        log_end_offset: int,
+        log_start_offset: int,
+        now_ms: int | None = None,
     ) -> None:
         """A subscribed follower says how far it is."""
         state = self.state
+        if now_ms is None:
+            now_ms = self.replica.clock.monotonic_ms()
         if state.on_replica_report(
-            follower_id,
-            broker_epoch=broker_epoch,
-            reported_offset=reported_offset,
-            log_end_offset=log_end_offset,
-            log_start_offset=log_start_offset,
-            now_ms=self.replica.clock.monotonic_ms(),
+            follower_id, broker_epoch, reported_offset, log_end_offset, log_start_offset, now_ms
         ):
             self._committed()
         if state.has_outsiders and state.has_newcomer():

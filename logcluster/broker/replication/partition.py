@@ -8,6 +8,7 @@ Related modules: `role_changes` decides which role is due, and `hosted` keeps th
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
@@ -36,7 +37,7 @@ class Partition:
 
     def __init__(self, log: PartitionLog, config: TopicConfig, producers: ProducerStates, host: PartitionHost) -> None:
         self._host = host
-        self.replica = Replica(log, config, producers, clock=host.clock, on_dirty=lambda: host.mark_dirty(self))
+        self.replica = Replica(log, config, producers, clock=host.clock, on_dirty=partial(host.mark_dirty, self))
         self.role: Role[int | None] = Role(None, None)
         self.log = log
         self.producers = producers

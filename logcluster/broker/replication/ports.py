@@ -145,6 +145,10 @@ class DirectStream(Protocol):
         """End the stream with `error`."""
 
 
+Times = tuple[int, int]
+"""`stamp_ms` and the monotonic time, read once for all appends of a round."""
+
+
 class Appended(NamedTuple):
     """The position of a batch in the log. For a retry, this is the position of the original."""
 

@@ -203,28 +203,26 @@ class Replica:
         facts = (header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
         return header.has_producer and self.producers.check_append(*facts) is not None
 
-    def record_producers(self, data: bytes, headers: Iterable[BatchHeader]) -> None:
-        """Remember who wrote these batches, whose headers are given, without judging them: their leader did."""
-        position = 0
-        now_ms: int | None = None
-        record = self.producers.record
+    def record_producers(self, data: bytes, headers: Iterable[BatchHeader], now_ms: int) -> int:
+        """Remember who wrote these batches, which their leader has judged. Returns the number of records."""
+        position = record_count = 0
         for header in headers:
             if header.producer_id >= 0:
-                if now_ms is None:
-                    now_ms = self.clock.monotonic_ms()
-                record(
+                self.producers.record(
                     header.producer_id,
                     header.producer_epoch,
                     header.base_sequence,
-                    base_offset=header.base_offset,
-                    last_offset=header.base_offset + header.last_offset_delta,
-                    timestamp_ms=header.max_timestamp_ms,
-                    now_ms=now_ms,
+                    header.base_offset,
+                    header.base_offset + header.last_offset_delta,
+                    header.max_timestamp_ms,
+                    now_ms,
                 )
                 if header.attributes & TRANSACTIONAL_FLAG:
                     marker = read_marker(data[position : position + header.size_bytes], header)
                     self.producers.record_transactional(header.producer_id, header.base_offset, marker)
             position += header.size_bytes
+            record_count += header.record_count
+        return record_count
 
     def _on_roll(self, base_offset: int) -> None:
         """A segment begins: remember the producers up to here, so that a restart replays little."""

@@ -43,6 +43,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import FaultHandler, TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.log_manager import LogManager
 
 CLOSING_THREADS_MAX: Final = 8
@@ -111,6 +112,8 @@ class ReplicaManager:
         self.log_manager = log_manager
         self.clock = clock
         self.disk = disk
+        self.turn_end = TurnEnd()
+        """The node replaces it with the one that its connections use."""
         self.failure: LogClusterError | None = None
         self._broker_epoch = broker_epoch
         self._on_failure = on_failure
@@ -367,7 +370,7 @@ class ReplicaManager:
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next committed image: delete, create, lead, follow."""
         if image.feature_level >= JOURNAL_LEVEL and self.log_manager.journal is not None:
-            self.flusher.use_journal(self.log_manager.journal, self.log_manager.fail, self._scope)
+            self.flusher.use_journal(self.log_manager.journal, self.log_manager.fail, self._scope, self.turn_end)
         self._upkeep.note_role_changes(len(delta.changed_partitions))
         self._roles.on_metadata(image, delta)
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.probes import probe
-from logcluster.record.batch import HEADER_SIZE_BYTES, BatchHeader, check_crc, read_header
+from logcluster.record.batch import BatchHeader, check_crc, read_header
 from logcluster.storage.log import PartitionLog
 
 
-def check_replicated(data: bytes, log: PartitionLog, *, leader_epoch: int) -> list[BatchHeader]:
+def check_replicated(data: bytes, log: PartitionLog, leader_epoch: int) -> list[BatchHeader]:
     """The headers of whole batches that continue `log`, each with a right checksum.
 
     An empty log may begin with the batch that holds its start, although that begins below: the leader deletes records,
@@ -20,22 +20,21 @@ def check_replicated(data: bytes, log: PartitionLog, *, leader_epoch: int) -> li
     expected = log.log_end_offset
     headers: list[BatchHeader] = []
     position, end = 0, len(data)
-    while end - position >= HEADER_SIZE_BYTES:
+    while position < end or not headers:
         header = read_header(data, position)
-        if not headers and header.base_offset < expected <= header.last_offset and not log.size_bytes:
-            expected = header.base_offset  # it holds the start of a log that has nothing yet
-        if header.base_offset < expected or header.leader_epoch > leader_epoch:
+        base_offset = header.base_offset
+        if header.leader_epoch > leader_epoch or (
+            base_offset < expected and (headers or log.size_bytes or header.last_offset < expected)
+        ):
             raise CorruptMessage(
                 "the offsets of the replicated batches do not continue the follower's log",
-                base_offset=header.base_offset,
+                base_offset=base_offset,
                 expected=expected,
             )
         if not check_crc(data, position, header):
             probe("replication.follower.damaged_batch_refused")
             raise CorruptMessage("a replicated batch has an invalid checksum", base_offset=header.base_offset)
-        expected = header.base_offset + header.last_offset_delta + 1
+        expected = base_offset + header.last_offset_delta + 1
         position += header.size_bytes
         headers.append(header)
-    if position != end or not headers:
-        raise CorruptMessage("the replicated data ends in the middle of a batch", size_bytes=len(data))
     return headers

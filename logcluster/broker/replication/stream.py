@@ -24,6 +24,7 @@ from typing import Any, Final, Protocol, cast
 
 import grpc
 
+from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
@@ -190,8 +191,9 @@ class ReplicaStream:
         """More is on disk than the leader was told."""
         subscription = self._followed.get(following)
         if subscription is not None:
+            if not self._to_report:
+                self._wake()
             self._to_report[subscription] = None
-            self._wake()
 
     def on_disk_room(self) -> None:
         """There is room for more, or less, than the leader was told."""
@@ -326,7 +328,10 @@ class ReplicaStream:
         if self._to_report:
             failpoint("replication.follower.before_report")
             to_report, self._to_report = self._to_report, {}
-            reports = [_progress(subscription) for subscription in to_report]
+            for subscription in to_report:
+                replica = subscription.following.replica
+                log = replica.log
+                reports.append((subscription.handle, replica.reported_offset, log.log_end_offset, log.log_start_offset))
         credit_bytes, self._credit_to_give = self._credit_to_give, 0
         if (
             self._leader_reads_fixed_fields
@@ -400,10 +405,7 @@ class ReplicaStream:
         if len(news) > PARTITIONS_PER_TURN:
             return False
         self._new_log_count = 0
-        for item in news:
-            self._on_news(item)
-        if self._has_outgoing() and self._call is not None:
-            self._call.write_soon()
+        self._on_news(news)
         return True
 
     async def _take(self, response: pb.ReplicateResponse | list[PartitionNews]) -> None:
@@ -420,7 +422,7 @@ class ReplicaStream:
                 self._new_log_count = 0
                 for item in part:
                     if isinstance(item, tuple):
-                        self._on_news(item)
+                        self._on_news([item])
                     else:
                         self._on_data(item)
         finally:
@@ -435,34 +437,46 @@ class ReplicaStream:
             self._take_put_off(subscription)
             self._on_end(subscription, data)
         else:
-            self._on_news((data.handle, data.batches, data.high_watermark, data.log_start_offset, data.log_end_offset))
+            self._on_news(
+                [(data.handle, data.batches, data.high_watermark, data.log_start_offset, data.log_end_offset)]
+            )
 
-    def _on_news(self, news: PartitionNews, *, was_put_off: bool = False) -> None:
-        handle, batches, high_watermark, log_start_offset, log_end_offset = news
-        subscription = self._by_handle.get(handle)
-        if subscription is None:
-            self._credit_to_give += len(batches)
-            probe("replication.follower.late_data_dropped")
-            return
-        following = subscription.following
-        if not following.replica.log.log_end_offset and not was_put_off and self._is_put_off(subscription, news):
-            return
-        self._credit_to_give += len(batches)
-        if batches:
-            if not self._append(following, batches):
-                return
-            failpoint("replication.follower.after_append")
-        if following.replica.is_copying:
-            following.on_copied(len(batches), log_end_offset, self._identity.received_copies)
-        if batches and not following.replica.is_synced_before_report and following.report_timer is None:
-            self._to_report[subscription] = None
-        following.state.leader_end_offset = log_end_offset
-        following.learn_high_watermark(high_watermark)
-        log = following.replica.log
-        if log_start_offset > log.log_start_offset and log.failure is None:
-            probe("replication.follower.log_start_advanced")
-            log.advance_log_start(min(log_start_offset, log.log_end_offset))
-            self._identity.note_trimmed(log.topic_id_partition)
+    def _on_news(self, all_news: Sequence[PartitionNews], was_put_off: bool = False) -> None:
+        clock, by_handle = self._clock, self._by_handle
+        times = stamp_ms(clock), clock.monotonic_ms()
+        for news in all_news:
+            handle, batches, high_watermark, log_start_offset, log_end_offset = news
+            subscription = by_handle.get(handle)
+            if subscription is None:
+                self._credit_to_give += len(batches)
+                probe("replication.follower.late_data_dropped")
+                continue
+            following = subscription.following
+            replica = following.replica
+            log = replica.log
+            if not log.log_end_offset and not was_put_off and self._is_put_off(subscription, news):
+                continue
+            if batches:
+                self._credit_to_give += len(batches)
+                try:
+                    following.append(batches, times)
+                except LogClusterError as error:
+                    self._on_refused(following, error)
+                    continue
+                failpoint("replication.follower.after_append")
+            if replica.is_copying:
+                following.on_copied(len(batches), log_end_offset, self._identity.received_copies)
+            if batches and not replica.is_synced_before_report and following.report_timer is None:
+                self._to_report[subscription] = None
+            following.state.leader_end_offset = log_end_offset
+            if high_watermark > following.state.high_watermark:
+                following.learn_high_watermark(high_watermark)
+            if log_start_offset > log.log_start_offset and log.failure is None:
+                probe("replication.follower.log_start_advanced")
+                log.advance_log_start(min(log_start_offset, log.log_end_offset))
+                self._identity.note_trimmed(log.topic_id_partition)
+        if self._has_outgoing() and self._call is not None:
+            self._call.write_soon()
 
     def _is_put_off(self, subscription: _Subscription, news: PartitionNews) -> bool:
         """Have the files of an empty log made first, unless there are few; others go on meanwhile."""
@@ -482,34 +496,25 @@ class ReplicaStream:
         return True
 
     def _take_put_off(self, subscription: _Subscription) -> None:
-        for news in self._put_off.pop(subscription, ()):
-            self._on_news(news, was_put_off=True)
-        if self._has_outgoing() and self._call is not None:
-            self._call.write_soon()
+        self._on_news(self._put_off.pop(subscription, ()), was_put_off=True)
 
-    def _append(self, following: Following, batches: bytes) -> bool:
-        """Append what the leader sent; on a refusal the subscription ends, and begins again unless the log failed."""
-        try:
-            following.append(batches)
-        except DiskFull:
+    def _on_refused(self, following: Following, error: LogClusterError) -> None:
+        """End the subscription whose batches were not appended. It begins again unless the log has failed."""
+        self._drop_subscription(following)
+        if isinstance(error, DiskFull):
             # Sent before the leader knew; one of an earlier version never does, so it is not asked too often.
-            self._drop_subscription(following)
             self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
-            return False
-        except LogClusterError as error:
-            probe("replication.follower.refused_batches")
-            log.warning(
-                "replicated_batches_refused",
-                partition=str(following.replica.topic_partition),
-                leader_id=self.leader_id,
-                leader_epoch=following.leader_epoch,
-                error=error.message,
-            )
-            self._drop_subscription(following)
-            if following.replica.log.failure is None:
-                self._subscribe_later(following)
-            return False
-        return True
+            return
+        probe("replication.follower.refused_batches")
+        log.warning(
+            "replicated_batches_refused",
+            partition=str(following.replica.topic_partition),
+            leader_id=self.leader_id,
+            leader_epoch=following.leader_epoch,
+            error=error.message,
+        )
+        if following.replica.log.failure is None:
+            self._subscribe_later(following)
 
     def _on_end(self, subscription: _Subscription, data: pb.PartitionData) -> None:
         """The leader ended the subscription: cut as told, then ask again."""
@@ -617,13 +622,6 @@ class ReplicaStream:
 
         if following not in self._retry_timers:
             self._retry_timers[following] = asyncio.get_running_loop().call_later(delay_ms / 1000, subscribe)
-
-
-def _progress(subscription: _Subscription) -> Progress:
-    """What the leader is told of a partition."""
-    replica = subscription.following.replica
-    log = replica.log
-    return subscription.handle, replica.reported_offset, log.log_end_offset, log.log_start_offset
 
 
 def _is_being_cancelled() -> bool:

@@ -204,7 +204,7 @@ class ReplicaUpkeep:
     def expire_waiters(self, now_ms: int) -> None:
         """Fail produce requests whose time is over."""
         if self._waiting:
-            self._waiting = {leadership: None for leadership in self._waiting if leadership.expire_waiters(now_ms)}
+            self._waiting = {one: None for one in self._waiting if one.waiters.queue and one.expire_waiters(now_ms)}
 
     def _write_epochs(self) -> None:
         """Have the leader epochs written that the checkpoint waits for; nobody else does, so a few at a time."""

@@ -70,12 +70,14 @@ class LeaderState:
         "_has_unknown_outcome",
         "_impaired",
         "_in_sync_remotes",
+        "_is_any_short_of_room",
         "_outsiders",
         "_pending",
         "_remotes",
         "committing_replicas",
         "epoch_start_offset",
         "has_full_member",
+        "has_outsiders",
         "high_watermark",
         "in_sync_replicas",
         "is_recovering",
@@ -129,6 +131,9 @@ class LeaderState:
         self._remotes: dict[int, ReplicaProgress] = {}
         self._in_sync_remotes: tuple[ReplicaProgress, ...] = ()
         self._outsiders: tuple[ReplicaProgress, ...] = ()
+        self.has_outsiders = False
+        """Whether any replica is outside the maximal in-sync set."""
+        self._is_any_short_of_room = False
         self.has_full_member = False
         """Whether some other in-sync replica takes no more data: it has to leave as soon as there is more."""
         self._set_replicas(self.replicas, now_ms)
@@ -144,11 +149,6 @@ class LeaderState:
     def pending(self) -> IsrProposal | None:
         """The change in flight; the same object is sent again until an answer settles it."""
         return self._pending
-
-    @property
-    def has_outsiders(self) -> bool:
-        """Whether any replica is outside the maximal in-sync set."""
-        return bool(self._outsiders)
 
     @property
     def maximal_in_sync_replicas(self) -> tuple[int, ...]:
@@ -190,7 +190,7 @@ class LeaderState:
 
     def has_any_follower_short_of_room(self) -> bool:
         """Whether a follower's disk is short of space, whether it is in sync or not."""
-        return any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._remotes.values())
+        return self._is_any_short_of_room
 
     def has_successor_with_room(self) -> bool:
         """Could another in-sync replica lead and take what this one has no room for?"""
@@ -247,7 +247,6 @@ class LeaderState:
     def on_replica_report(
         self,
         broker_id: int,
-        *,
         broker_epoch: int,
         reported_offset: int,
         log_end_offset: int,
@@ -328,21 +327,23 @@ class LeaderState:
         return self._advance(now_ms)
 
     def _advance(self, now_ms: int) -> bool:
-        candidate = self.reported_offset
-        for remote in self._in_sync_remotes:
-            if remote.reported_offset < candidate:  # noqa: PLR1730  # min() costs three times as much, per report
-                candidate = remote.reported_offset
-        if candidate <= self.high_watermark:
+        candidate, high_watermark = self.reported_offset, self.high_watermark
+        if candidate <= high_watermark:
             return False
-        if len(self.in_sync_replicas) < min(self.min_in_sync_replicas, self.replication_factor):
+        for remote in self._in_sync_remotes:
+            if remote.reported_offset < candidate:
+                candidate = remote.reported_offset
+                if candidate <= high_watermark:
+                    return False
+        if len(self.in_sync_replicas) < self.min_in_sync_replicas and self.is_under_min:
             probe("replication.high_watermark.frozen_under_min")
             return False
         for remote in self._outsiders:
             if remote.reported_offset < candidate and self._is_waited_for(remote, now_ms):
                 probe("replication.high_watermark.waits_for_newcomer")
                 candidate = remote.reported_offset
-        if candidate <= self.high_watermark:
-            return False
+                if candidate <= high_watermark:
+                    return False
         if self._pending is not None:
             probe("replication.high_watermark.moved_under_maximal_set")
         self.high_watermark = candidate
@@ -415,7 +416,7 @@ class LeaderState:
         for remote in self._in_sync_remotes:
             if not self._is_in_time(remote, now_ms):
                 return True
-        return self.is_recovering or self.has_newcomer()
+        return self.is_recovering or (self.has_outsiders and self.has_newcomer())
 
     def has_newcomer(self) -> bool:
         """Whether `propose` would expand now; asked after each report of an outsider."""
@@ -547,6 +548,8 @@ class LeaderState:
             members.update(dict.fromkeys(self._doubtful))
         self._in_sync_remotes = tuple(remote for key, remote in self._remotes.items() if key in members)
         self._outsiders = tuple(remote for key, remote in self._remotes.items() if key not in members)
+        self.has_outsiders = bool(self._outsiders)
+        self._is_any_short_of_room = any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._remotes.values())
         self.has_full_member = any(remote.room is DiskSpaceLevel.NONE for remote in self._in_sync_remotes)
 
     # -- self-check ----------------------------------------------------------------------------------------------

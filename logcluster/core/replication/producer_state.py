@@ -227,7 +227,6 @@ class ProducerStates:
         producer_id: int,
         producer_epoch: int,
         base_sequence: int,
-        *,
         base_offset: int,
         last_offset: int,
         timestamp_ms: int,

@@ -84,7 +84,7 @@ ABLATIONS: Final = (
         profile="isolation",
         patch=Patch(
             Edit(Leadership._write_accepted, "acks_all and (state.has_full_member or state.is_under_min)", "False"),
-            Edit(LeaderState._advance, "< min(self.min_in_sync_replicas, self.replication_factor)", "< 1"),
+            Edit(LeaderState._advance, "and self.is_under_min", "and False"),
             Edit(Leadership._refuse_under_min, "self.state.is_under_min and len(self.waiters)", "False"),
         ),
     ),
@@ -95,7 +95,7 @@ ABLATIONS: Final = (
         source="KIP-966",
         expected=frozenset({"min-isr-violation", "isr-member-incomplete", "durability-gap"}) | LOSS,
         profile="isolation",
-        patch=Patch(Edit(LeaderState._advance, "< min(self.min_in_sync_replicas, self.replication_factor)", "< 1")),
+        patch=Patch(Edit(LeaderState._advance, "and self.is_under_min", "and False")),
     ),
     Ablation(
         name="high-watermark-covers-isr",

@@ -133,7 +133,7 @@ _PATCHES: Final = {
     ),
     # KIP-966: the high watermark advances although the ISR is below its minimum size.
     "min-in-sync-freeze": Patch(
-        Edit(LeaderState._advance, "< min(self.min_in_sync_replicas, self.replication_factor)", "< 1"),
+        Edit(LeaderState._advance, "and self.is_under_min", "and False"),
         Edit(LeaderState._advance, "for remote in self._outsiders:", "for remote in ():"),
     ),
     # KIP-903: any process that reports under the ID of an active broker may join the ISR.

@@ -35,7 +35,7 @@ class Disk:
 
 def make(**parts: Any) -> ReplicaUpkeep:
     """One that hosts nothing, on a disk with room; it works for a second once it runs."""
-    log_manager: Any = SimpleNamespace(
+    log_manager: Any = SimpleNamespace(journal=None,
         failure=None, space=SimpleNamespace(room=DiskSpaceLevel.PLENTY, measure=lambda: DiskSpaceLevel.PLENTY),
         collect_trash=list, keep_ballast=lambda: True,
     )  # fmt: skip
@@ -80,7 +80,7 @@ async def test_epochs_wait_while_many_roles_change() -> None:
 @pytest.mark.parametrize(("offset", "released"), [(10, 0), (11, 11)])
 def test_a_filling_disk_overrides_queues_only_for_records_that_are_on_it(offset: int, released: int) -> None:
     work = make()
-    work._log_manager = cast(Any, SimpleNamespace(space=SimpleNamespace(room=max(upkeep.DiskSpaceLevel))))
+    work._log_manager = cast(Any, SimpleNamespace(journal=None, space=SimpleNamespace(room=max(upkeep.DiskSpaceLevel))))
     work.release = lambda *_: 0
     partition: Any = SimpleNamespace(log=SimpleNamespace(log_start_offset=10, topic_id_partition=None))
     assert work.released_offset(partition, offset) == released

@@ -10,6 +10,7 @@ from logcluster.model.ids import TopicPartition
 from logcluster.model.invariants import InvariantViolation
 from logcluster.sim.disk import SimulatedFile
 from logcluster.storage.log_config import LogConfig
+from logcluster.storage.tail_cache import GENERATIONS, LogTail, TailCache
 
 
 def test_partition_without_data_takes_nothing_on_disk(storage: Any) -> None:
@@ -427,7 +428,7 @@ def test_epoch_ends_are_answered(storage: Any) -> None:
 
 def test_tail_memory_is_bounded_over_all_logs(storage: Any, batch: Any) -> None:
     cache = storage.manager.tail_cache
-    cache.size_bytes_max = 20_000
+    cache.resize(20_000)
     logs = [storage.manager.get_or_create(TopicPartition("t", number), bytes([number]) * 16) for number in range(5)]
     for number in range(300):
         log = logs[number * 7 % 5]
@@ -436,7 +437,20 @@ def test_tail_memory_is_bounded_over_all_logs(storage: Any, batch: Any) -> None:
         tail = log.read_tail(log.log_end_offset - 1, size_bytes_max=1, end_offset=log.log_end_offset)
         assert tail is not None
     assert cache.size_bytes == sum(log._tail.size_bytes for log in logs)
-    assert len(cache._order) <= 2 * cache.entry_count + 1025
+
+
+def test_a_busy_log_within_its_own_limit_evicts_no_other_and_leaves_no_notes_behind() -> None:
+    cache = TailCache(size_bytes_max=20_000)
+    quiet, busy = LogTail(cache, size_bytes_max=5_000), LogTail(cache, size_bytes_max=5_000)
+    quiet.append(b"old", 0, 1)
+    for offset in range(1_000):
+        busy.append(bytes(800), offset, offset + 1)
+    assert (quiet.since(0, 10), busy.size_bytes) == (b"old", 5_000)
+    assert len(cache._generations) <= 2 * GENERATIONS
+    cache.resize(5_000)
+    assert (quiet.size_bytes, busy.size_bytes) == (0, 5_000)
+    busy.clear()
+    assert not any(cache._generations)
 
 
 def test_memory_never_skips_what_a_truncation_left_of_an_append(storage: Any, batch: Any) -> None:
@@ -466,5 +480,5 @@ def test_deleted_records_leave_memory(storage: Any, batch: Any) -> None:
     storage.append(5)
     cache = storage.manager.tail_cache
     storage.log.advance_log_start(7)
-    assert cache.entry_count == 2
+    assert cache.size_bytes == 2 * (len(batch(0)) + 200)
     assert storage.log.read_tail(7, size_bytes_max=10_000, end_offset=10).data == batch(6) + batch(8)

@@ -106,7 +106,7 @@ def test_a_follower_knows_what_is_open() -> None:
 
     def is_kept() -> bool:
         replica = make_partition().replica
-        replica.record_producers(batch, [read_header(batch)])
+        replica.record_producers(batch, [read_header(batch)], 0)
         return 7 in replica.producers.transactions.open
 
     proves("transactions-on-followers", is_kept)
