@@ -17,6 +17,7 @@ from logcluster.metrics.exposition import Sink
 from logcluster.metrics.histogram import Histogram
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.interceptors import Behaviour, Handler, behaviour_of, replace_behaviour
+from logcluster.runtime.clock import perf_counter
 from logcluster.wire.status import status_code_of
 
 CODE_NAMES: Final[dict[int, str]] = {code.value[0]: code.name for code in grpc.StatusCode}
@@ -174,8 +175,7 @@ def _stream(behaviour: Behaviour, measure: ApiMeasure) -> Behaviour:
 
 
 async def _measured(behaviour: Behaviour, request: Any, context: Any, measure: ApiMeasure) -> Any:
-    loop = asyncio.get_running_loop()
-    started = loop.time()
+    started = perf_counter()  # uvloop's clock counts whole milliseconds
     code = INTERNAL
     try:
         response = await behaviour(request, context)
@@ -191,7 +191,7 @@ async def _measured(behaviour: Behaviour, request: Any, context: Any, measure: A
         code = _number(context.code())
         raise
     finally:
-        measure.ended(code, loop.time() - started)
+        measure.ended(code, perf_counter() - started)
 
 
 def _number(code: Any) -> int:

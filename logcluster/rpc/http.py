@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 import h11
 
 from logcluster.rpc.lane.network import LaneNetwork, Listener, TcpNetwork
+from logcluster.rpc.writes import write_parts
 from logcluster.runtime.scope import TaskScope
 
 REQUEST_SIZE_BYTES_MAX: Final = 16 * 1024
@@ -147,9 +148,8 @@ class HttpEndpoint:
             async with asyncio.timeout(REQUEST_TIMEOUT_MS / 1000):
                 request = await self._read_request(connection, reader)
         except h11.RemoteProtocolError as error:
-            writer.write(
-                _response(connection, error.error_status_hint, "text/plain", b"not an HTTP request\n", head=False)
-            )
+            reply = _response(connection, error.error_status_hint, "text/plain", b"not an HTTP request\n", head=False)
+            write_parts(writer.transport, (reply,))
             await writer.drain()
             return False
         if request is None:
@@ -162,7 +162,8 @@ class HttpEndpoint:
         status, content_type, body = answer if isinstance(answer, tuple) else await answer
         headers = self._headers + (() if refusal is None else refusal.headers)
         is_head = request.method == b"HEAD"
-        writer.write(_response(connection, status, content_type, body, head=is_head, headers=headers))
+        reply = _response(connection, status, content_type, body, head=is_head, headers=headers)
+        write_parts(writer.transport, (reply,))
         await writer.drain()
         return connection.our_state is h11.DONE and connection.their_state is h11.DONE
 
@@ -253,7 +254,7 @@ async def get(
         headers.append((b"Authorization", authorization.encode()))
     status, body = 0, bytearray()
     try:
-        writer.write(connection.send(h11.Request(method="GET", target=path, headers=headers)))
+        write_parts(writer.transport, (connection.send(h11.Request(method="GET", target=path, headers=headers)),))
         while not isinstance(event := connection.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
                 connection.receive_data(await reader.read(1 << 16))

@@ -128,7 +128,7 @@ class CloudConnection(ClientConnection):
         reader = self._reader
         is_awaited = reader.head is not None and reader.head.headers.get("expect", "").lower() == "100-continue"
         if is_awaited and not (reader.pending or reader.received_bytes):
-            self.socket.transport.write(_CONTINUE)
+            self.socket.transmit((_CONTINUE,), len(_CONTINUE))
 
     # Serving
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
 from logcluster.broker.authentication.identity import Peer
 from logcluster.model.limits import KIB
 from logcluster.rpc.callers import host_of
-from logcluster.rpc.lane.connection import write_parts
 from logcluster.rpc.lane.network import prepare_transport, transport_below_tls
+from logcluster.rpc.writes import write_parts
 
 NARROW_BYTES: Final = 8 * KIB
 
@@ -71,7 +71,7 @@ class ClientSocket:
     def unsent_bytes(self) -> int:
         return self.memory_bytes() + (0 if self.backlog is None else self.backlog.spooled_bytes)
 
-    def transmit(self, parts: Iterable[bytes], size_bytes: int) -> None:
+    def transmit(self, parts: Sequence[bytes], size_bytes: int) -> None:
         """Write bytes after all earlier ones."""
         if self.transport.is_closing():
             return

@@ -30,8 +30,9 @@ from logcluster.api.kafka.throttle import Throttle
 from logcluster.broker.authentication.identity import Identity, Peer
 from logcluster.model.errors import AuthenticationFailed, LogClusterError, Overloaded
 from logcluster.rpc.callers import CLIENT_ID_LENGTH_MAX
-from logcluster.rpc.lane.connection import write_parts
 from logcluster.rpc.request_budget import CROWDED_READ_BYTES, Lease
+from logcluster.rpc.writes import write_parts
+from logcluster.runtime.clock import perf_counter
 from logcluster.runtime.cpu_time import CpuTimer
 from logcluster.runtime.eager_task import EagerTask
 from logcluster.runtime.event_log import get_logger
@@ -294,7 +295,7 @@ class KafkaConnection(ClientConnection):
         if quotas.is_on and request.api is PRODUCE:
             throttle_ms, over_quota = self._throttle.received(request.caller, len(request.frame))
             request = request._replace(throttle_ms=throttle_ms, over_quota=over_quota)
-        exchange = _Exchange(request, served, asyncio.get_running_loop().time())
+        exchange = _Exchange(request, served, perf_counter())
         if self._leases:
             exchange.lease = self._leases.pop(id(request.frame), None)
         self._open.append(exchange)
@@ -427,7 +428,7 @@ class KafkaConnection(ClientConnection):
         measure = self.listener.measures.get(exchange.served.api.key)
         if measure is not None:
             measure.response_size_bytes += size_bytes
-            measure.ended(code, asyncio.get_running_loop().time() - exchange.started_s)
+            measure.ended(code, perf_counter() - exchange.started_s)
 
     def _flush(self) -> None:
         self._is_flush_due = False

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import types
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Sequence
 from math import inf
 from typing import Final, Generic, Protocol, TypeVar, cast
 
@@ -28,6 +28,7 @@ from logcluster.rpc.lane.network import (
     prepare_transport,
     shared_space,
 )
+from logcluster.rpc.writes import write_parts
 from logcluster.runtime.turn_end import TurnEnd
 
 _SIGN_OF_LIFE: Final = frames.encode_frame(frames.PONG, 0, frames.SIGN_OF_LIFE)
@@ -114,39 +115,6 @@ class DeadlineWatch(Generic[CallType]):
             call.expire()
 
 
-def _write_large(transport: asyncio.Transport, part: bytes | bytearray | memoryview) -> None:
-    if len(part) <= frames.UNJOINED_SIZE_BYTES or transport.get_extra_info("ssl_object") is None:
-        transport.write(part)
-        return
-    # The TLS layer passes on a single write of any size without calling `pause_writing`.
-    for start in range(0, len(part), frames.UNJOINED_SIZE_BYTES):
-        if not transport.is_closing():
-            transport.write(memoryview(part)[start : start + frames.UNJOINED_SIZE_BYTES])
-
-
-def write_parts(transport: asyncio.Transport, parts: Iterable[bytes | bytearray | memoryview]) -> None:
-    """Write what may have large parts: those are passed on without a copy, small ones joined.
-
-    Joining a payload to its frame's start costs less than sending the start alone, which wakes the peer twice.
-    """
-    group: list[bytes | bytearray | memoryview] = []
-    group_size_bytes = 0
-    for part in parts:
-        size = len(part)
-        if size >= frames.UNJOINED_SIZE_BYTES or group_size_bytes + size > frames.UNJOINED_SIZE_BYTES:
-            if group:
-                transport.write(b"".join(group))
-                group = []
-                group_size_bytes = 0
-            if size >= frames.UNJOINED_SIZE_BYTES:
-                _write_large(transport, part)
-                continue
-        group.append(part)
-        group_size_bytes += size
-    if group:
-        transport.write(b"".join(group))
-
-
 class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
     """The base class of both sides. A network creates it; it cannot be reused."""
 
@@ -172,7 +140,6 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         self._transport: asyncio.Transport | None = None
         self._out: list[frames.Buffer] = []
         self._out_size_bytes = 0
-        self._out_has_large = False
         self._flush_is_due = False
         self._turn_end = options.turn_end or TurnEnd()
         self._to_fill: list[LateWriter] = []
@@ -292,8 +259,6 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         out.append(frames.FRAME_HEADER.pack(size, call_id, kind))
         if size:
             out.append(payload)
-            if size >= frames.LARGE_FRAME_SIZE_BYTES:
-                self._out_has_large = True
         self._out_size_bytes += size + frames.FRAME_HEADER_SIZE_BYTES
         if not self._flush_is_due:
             self._flush_is_due = True
@@ -311,14 +276,11 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         self._flush()
 
     def send_parts(self, kind: int, call_id: int, parts: Sequence[bytes], size_bytes: int) -> None:
-        """Queue one frame whose payload comes in parts, of `size_bytes` together."""
+        """Queue one frame whose payload comes in parts, of `size_bytes` together. Only within `fill_now`."""
         out = self._out
         out.append(frames.FRAME_HEADER.pack(size_bytes, call_id, kind))
         out += parts
-        if size_bytes >= frames.LARGE_FRAME_SIZE_BYTES:
-            self._out_has_large = True
         self._out_size_bytes += size_bytes + frames.FRAME_HEADER_SIZE_BYTES
-        self._flush_soon()
         if self._out_size_bytes >= TURN_SIZE_BYTES_MAX:
             self.is_congested = True
 
@@ -339,8 +301,6 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         size = len(message)
         if size:
             out.append(message)
-            if size >= frames.LARGE_FRAME_SIZE_BYTES:
-                self._out_has_large = True
         self._out_size_bytes += size + len(start)
         if not self._flush_is_due:
             self._flush_is_due = True
@@ -364,10 +324,6 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         self._out_size_bytes = 0
         if not self.is_write_paused:
             self.is_congested = False
-        if not self._out_has_large:
-            self._transport.write(b"".join(out))
-            return
-        self._out_has_large = False
         write_parts(self._transport, out)
 
     def _wake_writers(self) -> None:
@@ -417,7 +373,7 @@ class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
         """Let a peer that waits for an answer hear that this side is there."""
         is_awaited = bool(self.calls) or self.is_read_blocked
         if is_awaited and self.is_ready and not self.is_write_paused and self._transport is not None:
-            self._transport.write(_SIGN_OF_LIFE)
+            write_parts(self._transport, (_SIGN_OF_LIFE,))
 
     def _is_deaf(self) -> bool:
         # A server that has stopped reading hears nothing; that says nothing about the peer.

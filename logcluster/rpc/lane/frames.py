@@ -23,6 +23,8 @@ import struct
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from logcluster.rpc.receive_buffers import grown, receive_buffer
+
 MAGIC: Final = b"\x93LCLANE"
 VERSION: Final = 1
 PREFACE: Final = struct.Struct("!7sBII")
@@ -69,10 +71,6 @@ MESSAGE_OVERHEAD_BYTES: Final = 64
 """What a stream message costs in credit beyond its own size, so that empty messages are bounded as well."""
 LARGE_FRAME_SIZE_BYTES: Final = 48 * 1024
 """A payload from here on is received straight into its own buffer."""
-FIRST_BUFFER_SIZE_BYTES: Final = 1024 * 1024
-"""Of such a payload; it grows with what arrives, so that who only announces a large frame costs no more."""
-UNJOINED_SIZE_BYTES: Final = 256 * 1024
-"""A payload from here on is sent by itself; smaller ones are joined into writes of at most this size."""
 READ_BUFFER_SIZE_BYTES: Final = 128 * 1024
 STATUS_DETAILS_SIZE_BYTES_MAX: Final = 4 * 1024
 
@@ -243,15 +241,6 @@ def decode_metadata(block: Buffer) -> tuple[tuple[str, str | bytes], ...]:
     return tuple(items)
 
 
-def grown(buffer: bytearray, size_bytes: int) -> bytearray:
-    """`buffer` with so many more bytes; a copy if a sampled stack frame or a traceback still holds a view of it."""
-    try:
-        buffer.extend(bytes(size_bytes))
-    except BufferError:
-        return buffer + bytes(size_bytes)
-    return buffer
-
-
 class ReadSpace:
     """A read buffer that any number of `FrameDecoder` objects use in turn."""
 
@@ -309,10 +298,10 @@ class FrameDecoder:
     def _large_buffer(self) -> memoryview:
         large, filled = self._large, self.filled_bytes
         if large is None:
-            self._large = large = bytearray(min(self.large_size_bytes, FIRST_BUFFER_SIZE_BYTES))
-            large[:filled], self._head = self._head, b""
+            self._large = large = receive_buffer(self._head, self.large_size_bytes)
+            self._head = b""
         elif filled == len(large):
-            self._large = large = grown(large, min(self.large_size_bytes - filled, filled))
+            self._large = large = grown(large, self.large_size_bytes)
         return memoryview(large)[filled:]
 
     @property

@@ -20,6 +20,7 @@ from typing import Any, Final, Protocol, TypeVar
 from logcluster.model import limits
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane import frames
+from logcluster.rpc.writes import is_uvloop_tcp
 from logcluster.runtime.turn_end import TurnEnd
 
 WRITE_BUFFER_SIZE_BYTES: Final = 1024 * 1024
@@ -239,7 +240,7 @@ def transport_below_tls(transport: asyncio.Transport) -> asyncio.Transport | Non
     """
     if (protocol := transport.get_extra_info("uvloop.sslproto")) is None:
         return getattr(getattr(transport, "_ssl_protocol", None), "_transport", None)
-    return next((one for one in gc.get_referents(protocol) if type(one).__name__ == "TCPTransport"), None)
+    return next((one for one in gc.get_referents(protocol) if is_uvloop_tcp(one)), None)
 
 
 def prepare_transport(transport: asyncio.Transport) -> None:

@@ -162,7 +162,11 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
 
     def _size_write_buffer(self) -> None:
         is_small = self._is_unauthenticated()
-        if is_small != self._has_small_write_buffer and self._transport is not None and not self.is_closed:
+        if (
+            is_small != self._has_small_write_buffer
+            and self._transport is not None
+            and not self._transport.is_closing()
+        ):
             self._has_small_write_buffer = is_small
             self._transport.set_write_buffer_limits(
                 high=UNAUTHENTICATED_WRITE_BUFFER_BYTES if is_small else WRITE_BUFFER_SIZE_BYTES

@@ -8,6 +8,7 @@ import tracemalloc
 import pytest
 
 from logcluster.rpc.lane import frames
+from logcluster.rpc.receive_buffers import GROWTH_SIZE_BYTES
 
 SIZE_MAX = 1 << 20
 
@@ -93,7 +94,7 @@ def test_who_only_announces_a_large_frame_takes_little_memory() -> None:
 
 
 def test_a_frame_larger_than_its_first_buffer_arrives_whole() -> None:
-    payload = random.Random(1).randbytes(5 * frames.FIRST_BUFFER_SIZE_BYTES + 77)
+    payload = random.Random(1).randbytes(2 * GROWTH_SIZE_BYTES + 77)
     data = frames.encode_frame(frames.MESSAGE, 1, payload)
     decoder = frames.FrameDecoder(frame_size_bytes_max=len(payload))
     found: list[frames.Frame] = []

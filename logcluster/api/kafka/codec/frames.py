@@ -7,15 +7,13 @@ from struct import Struct
 from typing import Final
 
 from logcluster.model.limits import MIB, UNAUTHENTICATED_REQUEST_BYTES_MAX
-from logcluster.rpc.lane.frames import grown
+from logcluster.rpc.receive_buffers import grown, receive_buffer
 
 SIZE: Final = Struct(">i")
 SPACE_SIZE_BYTES: Final = 256 * 1024
 """What is read at once; shared by all connections of a listener."""
 LARGE_FRAME_SIZE_BYTES: Final = 32 * 1024
 """From here on the rest of a frame is read straight into its own buffer."""
-GROWTH_SIZE_BYTES: Final = 4 * MIB
-"""A buffer gets so much more room when it is full: who only announces a large frame costs no more."""
 FRAME_SIZE_BYTES_MAX: Final = 100 * MIB
 """As Kafka's `socket.request.max.bytes`."""
 
@@ -70,10 +68,10 @@ class FrameReader:
             return self._space
         large = self._large
         if large is None:
-            self._large = large = bytearray(min(self.large_size_bytes, GROWTH_SIZE_BYTES))
-            large[: self.filled_bytes], self._head = self._head, b""
+            self._large = large = receive_buffer(self._head, self.large_size_bytes)
+            self._head = b""
         elif self.filled_bytes == len(large):
-            self._large = large = grown(large, min(self.large_size_bytes - self.filled_bytes, GROWTH_SIZE_BYTES))
+            self._large = large = grown(large, self.large_size_bytes)
         return memoryview(large)[self.filled_bytes :]
 
     def received(self, size_bytes: int) -> list[Frame]:

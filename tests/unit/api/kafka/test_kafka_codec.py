@@ -18,6 +18,7 @@ from logcluster.api.kafka.codec.primitives import Reader, after_tags, read_unsig
 from logcluster.api.kafka.requests import Request
 from logcluster.model.caller import NOBODY
 from logcluster.model.steps import run_all
+from logcluster.rpc.receive_buffers import GROWTH_SIZE_BYTES
 
 PRODUCER: Any = importlib.import_module("kafka.protocol.producer")
 CONSUMER: Any = importlib.import_module("kafka.protocol.consumer")
@@ -292,4 +293,4 @@ def test_a_large_frame_that_is_only_announced_takes_no_room() -> None:
     buffer[:4] = frames.SIZE.pack(frames.FRAME_SIZE_BYTES_MAX)
     del buffer
     assert reader.received(4) == []
-    assert len(reader.buffer()) <= frames.GROWTH_SIZE_BYTES
+    assert len(reader.buffer()) <= GROWTH_SIZE_BYTES
