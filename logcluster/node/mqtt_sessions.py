@@ -64,6 +64,7 @@ class MqttSessions(Component):
             may_publish_will=partial(may_publish_will, context.access),
             clock=context.clock,
             turns=context.turns,
+            turn_end=context.turn_end,
             on_fault=context.on_fault,
         )
         partitions = {MQTT_RETAINED_TOPIC: 1, MQTT_SESSIONS_TOPIC: context.config.mqtt.partitions}

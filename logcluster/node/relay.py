@@ -76,6 +76,7 @@ class RelayComponent(Component):
             clock=context.clock,
             entropy=context.entropy,
             turns=context.turns,
+            turn_end=context.turn_end,
             scope=self._scope,
         )
         self.relay = BrokerRelay(environment, self.consuming)

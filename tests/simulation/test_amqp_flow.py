@@ -7,8 +7,12 @@ from pamqp.header import ContentHeader, ProtocolHeader
 from support.sim.relays import Relays
 
 from logcluster.api.amqp.consumers import Consumers
+from logcluster.api.amqp.link import Link
+from logcluster.broker.queues.expiry import MessageExpiry
+from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.supervision import deletion
 from logcluster.broker.relay.carriers import LaneCarrier
+from logcluster.broker.relay.consuming.served_queue import ServedQueue
 from logcluster.model.errors import Disconnected
 from logcluster.model.routing.entries import Policy
 from logcluster.overview import backlog_checks
@@ -318,5 +322,59 @@ def test_arguments_without_their_effect_are_refused():
         ):
             assert (await client.call(Channel.Close, method)).reply_code == 406
             await client.call(Channel.OpenOk, Channel.CloseOk(), Channel.Open())
+
+    play(script)
+
+
+def calls_of(monkeypatch, owner, name):
+    calls, function = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *arguments: calls.append(None) or function(*arguments))
+    return calls
+
+
+def test_the_confirms_of_many_queues_share_one_write(monkeypatch):
+    async def script(scene, client):
+        frames = []
+        for name in "abcd":
+            await client.declare(name)
+            frames += Basic.Publish(routing_key=name), ContentHeader(0, 1), ContentBody(b"1")
+        await client.call(Confirm.SelectOk, Confirm.Select())
+        await scene.world.sleep_ms(500)
+        writes = calls_of(monkeypatch, Link, "transmit")
+        client.send(*frames)
+        assert (await client.arrived(Basic.Ack))[-1].delivery_tag == 4
+        assert len(writes) == 1
+
+        deferred = calls_of(monkeypatch, Link, "_flush_soon")
+        await client.call(Basic.Ack, *frames[:3])
+        assert not deferred, "a lone confirm does not wait for another turn"
+
+    play(script)
+
+
+def test_a_message_for_a_waiting_consumer_takes_one_round_of_its_queue(monkeypatch):
+    async def script(scene, client):
+        await client.declare()
+        await client.consume(prefetch=10)
+        client.publish(1)
+        await client.numbers()  # the first delivery stores a reservation
+        rounds = calls_of(monkeypatch, QueuePartitionDriver, "_after_change")
+        waits = calls_of(monkeypatch, ServedQueue, "wait")
+        client.publish(1)
+        assert await client.numbers(30) == [0]
+        assert (len(rounds), len(waits)) == (1, 1)
+
+    play(script)
+
+
+def test_a_message_for_a_waiting_consumer_does_not_expire_by_a_time_that_is_in_doubt(monkeypatch):
+    async def script(scene, client):
+        await client.declare()
+        await client.consume()
+        await scene.world.sleep_ms(500)
+        monkeypatch.setattr(MessageExpiry, "gap", range(1, 2**60))
+        client.publish(1, expiration="1")
+        scene.nodes[0].disk_latency_ms = (20, 20)
+        assert await client.numbers() == [0]
 
     play(script)

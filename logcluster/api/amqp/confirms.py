@@ -5,17 +5,12 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
 from operator import attrgetter
-from typing import Generic, NamedTuple, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
 Write = TypeVar("Write", bound=Hashable)
-
-
-class Confirm(NamedTuple):
-    """One `basic.ack` or `basic.nack`."""
-
-    tag: int
-    is_multiple: bool
-    is_ack: bool
+Confirm: TypeAlias = tuple[int, bool, bool]
+"""The tag and the `multiple` flag of a confirm, and whether it is a `basic.ack` rather than a `basic.nack`."""
+_FIRST_TAG: Final = attrgetter("first")
 
 
 class _Run:
@@ -75,16 +70,16 @@ class Confirms(Generic[Write]):
 
         A message that overtakes an open one is confirmed alone, so that one slow queue does not delay the others.
         """
-        done, self._done, self._last = sorted(self._done, key=attrgetter("first")), [], None
+        done, self._done, self._last = sorted(self._done, key=_FIRST_TAG), [], None
         first_open = next(iter(self._open)).first if self._open else self._tag + 1
         confirms: list[Confirm] = []
         counts = [0, 0]
         for run in done:
             counts[run.is_ack] += run.last - run.first + 1
             if run.first > first_open:
-                confirms += (Confirm(tag, False, run.is_ack) for tag in range(run.first, run.last + 1))
-            elif confirms and confirms[-1].is_ack == run.is_ack:
-                confirms[-1] = Confirm(run.last, True, run.is_ack)
+                confirms += [(tag, False, run.is_ack) for tag in range(run.first, run.last + 1)]
+            elif confirms and confirms[-1][2] == run.is_ack:
+                confirms[-1] = (run.last, True, run.is_ack)
             else:
-                confirms.append(Confirm(run.last, run.last > run.first, run.is_ack))
+                confirms.append((run.last, run.last > run.first, run.is_ack))
         return confirms, counts[True], counts[False]

@@ -34,6 +34,7 @@ class ConnectionContext:
         may_deliver: see `ClientConnection.may_deliver`. After a refusal, the consumers are refilled.
         backlog_bytes: of the commands that wait or run in all channels.
         held_bytes: of the deliveries that wait for the socket.
+        write_count: the unresolved writes that the channels' publishers wait for.
         served_ms: the clock of consumer timeouts. It stands still while the broker keeps the client waiting.
         is_ending: no more messages are handed to the client.
     """
@@ -52,6 +53,7 @@ class ConnectionContext:
     may_deliver: Callable[..., bool]
     backlog_bytes: int = 0
     held_bytes: int = 0
+    write_count: int = 0
     served_ms: int = 0
     consumer_count: int = 0
     transaction_bytes: int = 0

@@ -15,7 +15,7 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication, has_expiration
-from logcluster.model.errors import DiskFull, InvalidRecord, MessageTooLarge, QueueFull, ShuttingDown
+from logcluster.model.errors import DiskFull, InvalidRecord, LogClusterError, MessageTooLarge, QueueFull, ShuttingDown
 from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import REPLY_QUEUE, NamedQueue
 from logcluster.model.routing.messages import Message
@@ -139,6 +139,7 @@ class Publisher:
     def _watch(self, incoming: Incoming, queues: Sequence[NamedQueue], writes: Sequence[Confirmation]) -> None:
         for write in self._confirms.add(writes):
             write.add_done_callback(self._resolved)
+            self._context.write_count += 1
         if not queues:
             if incoming.is_mandatory:
                 self._return(incoming)
@@ -162,22 +163,30 @@ class Publisher:
     def _resolved(self, write: Confirmation) -> None:
         if write not in self._confirms.writes:  # `stored` has been here first
             return
+        context = self._context
+        context.write_count -= 1
         error = ShuttingDown() if write.cancelled() else write.result()
         # The relay confirms messages for a lost queue. A mandatory one is nacked, as it is too late to return it.
         queue = self._sole_queues.pop(write, None)
-        is_unroutable = queue is not None and self._context.session.may_have_dropped(queue)
+        is_unroutable = queue is not None and context.session.may_have_dropped(queue)
         self._confirms.resolve(write, is_stored=error is None and not is_unroutable)
+        if error is not None:
+            self._on_failure(error)
+        if context.write_count:  # others may complete in this turn, and their confirms share one system call
+            self._send_confirms()
+        else:
+            context.link.hold()
+            self._send_confirms()
+            context.link.flush()
+
+    def _on_failure(self, error: LogClusterError) -> None:
         if isinstance(error, DiskFull):
             self._context.gate.disk_was_full()
         is_dropped = isinstance(error, QueueFull) and not self.is_transactional  # silently, as in RabbitMQ
         # A nack would not say why, and would invite retries that cannot succeed.
-        if isinstance(error, InvalidRecord | MessageTooLarge) or (
-            error is not None and not self.is_confirming and not is_dropped
-        ):
+        if isinstance(error, InvalidRecord | MessageTooLarge) or not (self.is_confirming or is_dropped):
             outcome = "was not stored" if error.definite else "may not have been stored"
             self._fail(precondition_failed(f"a published message {outcome}: {error.message}"), methods.PUBLISH)
-        self._send_confirms()
-        self._context.link.flush()  # the publisher waits for this, and the write has already gathered a whole turn
 
     def _send_confirms(self) -> None:
         confirms, ack_count, nack_count = self._confirms.take()

@@ -43,13 +43,14 @@ class MetadataLoader:
     def __init__(self, *, feature_level_max: int = FEATURE_LEVEL_MAX, shared: SharedImages | None = None) -> None:
         self.full_brokers: frozenset[int] = frozenset()
         """Brokers whose disk is full, as the active controller last said; no part of the metadata."""
-        self.taken_image: Callable[[], MetadataImage] = lambda: self._image
+        self.taken_image: Callable[[], MetadataImage] = lambda: self.image
         """The newest image that this broker acts by. The controller goes by its position when it lets this broker lead,
         and another one go; so whoever takes an image step by step says here how far it is."""
-        self._image = EMPTY
+        self.image = EMPTY
+        """The newest image. Only the loader assigns it."""
         self.shared = shared
         self._replay = Replay(
-            newest=lambda: self._image, show=self._show, shared=shared, feature_level_max=feature_level_max
+            newest=lambda: self.image, show=self._show, shared=shared, feature_level_max=feature_level_max
         )
         self._has_shown = False
         self._incoming: SnapshotReader | None = None
@@ -57,16 +58,11 @@ class MetadataLoader:
         self._publishers: list[MetadataPublisher] = []
         self._waiters: dict[asyncio.Future[None], Callable[[MetadataImage], bool]] = {}
 
-    @property
-    def image(self) -> MetadataImage:
-        """The newest image."""
-        return self._image
-
     def subscribe(self, publisher: MetadataPublisher) -> None:
         """Add a follower; it is told the present state first, if there is any."""
         self._publishers.append(publisher)
-        if self._image.offset > 0:
-            publisher.on_metadata(self._image, self._image.delta_since(EMPTY))
+        if self.image.offset > 0:
+            publisher.on_metadata(self.image, self.image.delta_since(EMPTY))
 
     def apply_entries(self, entries: Iterable[controller_pb2.MetadataEntry]) -> None:
         """Apply committed entries that follow on, now; see `applying`."""
@@ -84,7 +80,7 @@ class MetadataLoader:
         self._replay.forget()
         self._has_shown = False
         for entry in entries:
-            if entry.index > self._image.offset:
+            if entry.index > self.image.offset:
                 yield from self._replay.add(entry.index, entry.term, entry.payload)
         yield from self._replay.publish()
 
@@ -94,11 +90,11 @@ class MetadataLoader:
         Raises:
             CorruptLog, UnsupportedVersion, InvariantViolation: it cannot be read.
         """
-        if transfer.index <= self._image.offset:
+        if transfer.index <= self.image.offset:
             return
         if self.shared is not None and transfer.index <= self.shared.voters.offset:
             probe("broker.metadata.voter_had_snapshot")
-            self._publish(self.shared.voters, self.shared.voters.delta_since(self._image))
+            self._publish(self.shared.voters, self.shared.voters.delta_since(self.image))
             return
         if transfer.part == 0:
             # What came before on a session that broke is void.
@@ -111,7 +107,7 @@ class MetadataLoader:
             return
         self._incoming = None
         image = reader.finish(offset=transfer.index, term=transfer.term)
-        self._publish(image, image.delta_since(self._image))
+        self._publish(image, image.delta_since(self.image))
 
     def _show(self, step: Step) -> Steps[None]:
         """Each image has a turn of its own: in between everybody can act by it, and be seen to."""
@@ -121,7 +117,7 @@ class MetadataLoader:
         self._publish(step.image, step.delta)
 
     def _publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        self._image = image
+        self.image = image
         for publisher in self._publishers:
             publisher.on_metadata(image, delta)
         for future, condition in list(self._waiters.items()):
@@ -130,7 +126,7 @@ class MetadataLoader:
 
     async def wait_until(self, condition: Callable[[MetadataImage], bool], *, timeout_ms: int) -> bool:
         """Wait until an image meets `condition`; False when none did in time. Cancellation: atomic."""
-        if condition(self._image):
+        if condition(self.image):
             return True
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[future] = condition

@@ -224,8 +224,8 @@ class BrokerLifecycle:
 
     def is_out_of_contact(self) -> bool:
         """Whether this broker had a session, and the controller has been silent for the session timeout since."""
-        silence_ms = self.silence_ms
-        return silence_ms is not None and silence_ms >= self._session_timeout_ms
+        confirmed_ms = self._confirmed_ms
+        return confirmed_ms is not None and self._clock.monotonic_ms() - confirmed_ms >= self._session_timeout_ms
 
     def report_log_directory_failure(self) -> None:
         """Tell the controller that this broker can hold nothing any more."""

@@ -18,6 +18,7 @@ from logcluster.model.errors import CoordinatorNotAvailable
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler
+from logcluster.runtime.turn_end import TurnEnd
 
 RETRY_PAUSE_MS: Final = 200
 REQUEST_TIMEOUT_MS: Final = 30_000
@@ -43,6 +44,7 @@ class MqttEnvironment:
     may_publish_will: Callable[[str, str, bytes], bool]
     clock: Clock
     turns: LoopBudget
+    turn_end: TurnEnd
     on_fault: FaultHandler | None
 
     async def locate(self, topic: str, shard: int) -> BrokerRegistration:

@@ -91,6 +91,7 @@ class FencedPublisher:
                     pool=self._pool,
                     epochs=self,
                     clock=environment.clock,
+                    turn_end=environment.turn_end,
                     scope=self._scope,
                 )
         return self._required

@@ -146,8 +146,7 @@ class DeadLetterCopier:
         return not self._is_over
 
     def _has_work(self) -> bool:
-        batch = self._core.letters.batch
-        return bool((batch is not None and batch.offsets) or self._core.letters.waiting(1))
+        return self._core.letters.has_work
 
     async def _run(self) -> None:
         """Copy until nothing is left. Cancellation: a batch may be on its way, and is sent again."""

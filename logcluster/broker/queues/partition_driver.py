@@ -297,7 +297,12 @@ class QueuePartitionDriver:
             if abs(position - self._charged_position) >= CHARGED_EVERY_COUNT:
                 self._charged_position = position
                 self._charge(core)
-        self._settle_early()  # first, so that the records are not handed out in between
+        if self._early:
+            self._settle_early()  # first, so that the records are not handed out in between
+        if not self._is_touched and self.core is not None and self.limit is None and self.is_awaited:
+            # Waiting consumers go first, so that one `_after_change` covers both the read and the delivery.
+            self._follow_time(self.core)
+            self._on_available(self)
         self._touch()
 
     def _settle_early(self) -> None:

@@ -35,6 +35,7 @@ from logcluster.model.routing.messages import Message
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 
 CONGESTED_QUEUE_BYTES: Final = 16 * MIB
 CONGESTED_QUEUE_BATCHES: Final = 1_024
@@ -88,8 +89,8 @@ class Epochs(Protocol):
 class _Line:
     """The outbox of one queue, and what waits for it."""
 
-    __slots__ = ("address", "destination", "identities", "idle_sweeps", "outbox", "prepaid_bytes", "queue", "room",
-                 "timer", "user")  # fmt: skip
+    __slots__ = ("address", "destination", "identities", "idle_sweeps", "located_offset", "outbox", "prepaid_bytes",
+                 "queue", "room", "timer", "user")  # fmt: skip
 
     def __init__(self, queue: Target, identities: Identities) -> None:
         self.queue, self.identities = queue, identities
@@ -101,6 +102,8 @@ class _Line:
             self.address = Address(queue.topic if queue.owner is None else "", queue.topic_id or b"")
             self.outbox = Outbox(identities, is_combining=_takes_batches(queue))
         self.destination: Destination | None = None
+        self.located_offset = -1
+        """The offset of the metadata in which `destination` was looked up."""
         self.timer: asyncio.TimerHandle | None = None
         self.room: asyncio.Event | None = None
         self.idle_sweeps = self.prepaid_bytes = 0
@@ -146,6 +149,7 @@ class Publisher:
         is_gone: Callable[[NamedQueue], bool] = lambda _: False,
         on_refused: Callable[[NamedQueue, Message], None] = lambda *_: None,
         clock: Clock,
+        turn_end: TurnEnd,
         scope: TaskScope,
     ) -> None:
         self._carrier = carrier
@@ -156,6 +160,7 @@ class Publisher:
         self._is_gone = is_gone
         self._on_refused = on_refused
         self._clock = clock
+        self._turn_end = turn_end
         self._scope = scope
         self._identities = Identities()
         self._lines: dict[Hashable, _Line] = {}
@@ -304,19 +309,20 @@ class Publisher:
         self._due[line] = None
         if not self._is_flush_due:
             self._is_flush_due = True
-            asyncio.get_running_loop().call_soon(self._flush)
+            self._turn_end.add_first(self._flush)
 
     def _locate(self, line: _Line) -> bool:
         """Update a line's destination. Return whether it has changed."""
-        old, new = line.destination, find_destination(self._metadata.image, line.queue)
-        line.destination = new
+        image = self._metadata.image
+        old, new = line.destination, find_destination(image, line.queue)
+        line.destination, line.located_offset = new, image.offset
         if (old and old.epoch) == (new and new.epoch):
             return False
         line.outbox.redirect()
         return True
 
     def _flush(self) -> None:
-        now_ms = self._clock.monotonic_ms()
+        now_ms, metadata_offset = self._clock.monotonic_ms(), self._metadata.image.offset
         due, self._due = self._due, {}
         requests: dict[Hashable, _Request] = {}
         line_count = size_bytes = 0
@@ -325,16 +331,17 @@ class Publisher:
                 self._due[line] = None
             elif line.outbox.batches:
                 line_count += 1
+                if line.located_offset != metadata_offset or line.outbox.failure_count:
+                    self._locate(line)
                 size_bytes += self._collect(line, requests, now_ms)
         for request in requests.values():
             self._send(request)
         self._is_flush_due = bool(self._due)
         if self._due:
-            asyncio.get_running_loop().call_soon(self._flush)
+            self._turn_end.add_first(self._flush)
 
     def _collect(self, line: _Line, requests: dict[Hashable, _Request], now_ms: int) -> int:
         """Add a line's due batches to the requests of this turn, and return their size."""
-        self._locate(line)
         outbox = line.outbox
         if line.destination is None:
             if self._is_deleted(line):
@@ -363,7 +370,7 @@ class Publisher:
                 request = requests[key] = _Request(broker)
             request.attempts.append((line, attempt))
             leader_epoch = epoch if attempt.batch.is_uncertain else None
-            request.parcels.append(Parcel(line.queue, line.address, data, leader_epoch))
+            request.parcels.append(tuple.__new__(Parcel, (line.queue, line.address, data, leader_epoch)))
             request.size_bytes += len(data)
             request.message_count += attempt.batch.builder.record_count
             size_bytes += len(data)

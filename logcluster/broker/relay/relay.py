@@ -48,6 +48,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.wire.gen.logcluster.internal.v1 import light_queues_pb2 as pb, light_queues_pb2_grpc
 from logcluster.wire.gen.logcluster.v1.schedules_pb2 import ScheduleRecordsRequest
 
@@ -72,6 +73,7 @@ class RelayEnvironment:
     clock: Clock
     entropy: Entropy
     turns: LoopBudget
+    turn_end: TurnEnd
     scope: TaskScope
     """Owns the background work. Close it right after the relay."""
 
@@ -127,6 +129,7 @@ class BrokerRelay:
             is_gone=self._is_gone,
             on_refused=self._on_refused,
             clock=clock,
+            turn_end=environment.turn_end,
             scope=scope,
         )
         self._delayed = DelayedPublisher(

@@ -225,7 +225,7 @@ class MqttSession:
             return self._attachment.publish(packet_id, staged, message_bytes(staged), self._pool)
         publisher = requests.publisher
         headers = record_headers(publication, self._client_id, self._caller.principal)
-        message = Message(publication.topic, publication.payload, headers)
+        message = tuple.__new__(Message, (publication.topic, publication.payload, headers))
         outcome = publisher.publish(self._attachment, target, message, self._caller.principal)
         if publisher.is_congested(self._attachment, target):
             self._congested = target

@@ -89,6 +89,8 @@ class RoutingSession:
         is_exempt = owner is None and environment.access.may(caller, Operation.ALTER_CLUSTER)
         self._catalog = environment.catalog if is_exempt else environment.catalog.for_user(caller.principal)
         self.pacing = environment.relay.pacing
+        self.is_congested = environment.relay.is_congested
+        """Whether the listener must wait for `room` before it publishes more to a queue."""
         self._relay = environment.relay
         self._lapse_count = environment.catalog.lapse_count
 
@@ -414,10 +416,6 @@ class RoutingSession:
     def is_local(self, queue: NamedQueue) -> bool:
         """Whether a queue is in this broker's memory, so that its messages need no pacing."""
         return queue.owner is not None and self.owner is not None and queue.owner.broker_id == self.owner.broker_id
-
-    def is_congested(self, queue: NamedQueue) -> bool:
-        """Whether the listener must wait for `room` before it publishes more to this queue."""
-        return self._relay.is_congested(queue)
 
     async def room(self, queue: NamedQueue) -> None:
         """Wait until a queue is not congested."""

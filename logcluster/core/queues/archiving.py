@@ -96,6 +96,10 @@ class Archiver:
         """Records for the next batches."""
         return self._waiting.first(count_max, below_offset=below_offset)
 
+    @property
+    def has_waiting(self) -> bool:
+        return bool(self._waiting)
+
     def is_waiting(self, offset: int) -> bool:
         """Whether the next batch may take this record."""
         return offset in self._waiting

@@ -26,6 +26,12 @@ class DeadLetters:
         """The batch that is being copied, or the sequence number of the next one. Send it only after it is stored."""
         return self._archiver.dead_letters
 
+    @property
+    def has_work(self) -> bool:
+        """Whether a record is being copied, or waits for that."""
+        batch = self._archiver.dead_letters
+        return self._archiver.has_waiting or (batch is not None and bool(batch.offsets))
+
     def waiting(self, count_max: int) -> list[QueueRecordState]:
         """Records that wait to be copied to the dead letters and are in no batch, by offset."""
         return self._backlog.delivery_states.states(self._archiver.waiting(count_max))

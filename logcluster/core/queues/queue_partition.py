@@ -423,7 +423,8 @@ class QueuePartitionState:
         if self._is_halted():
             return 0
         backlog, ahead_count = self._backlog, 0 if self.priorities is None else self.priorities.waiting_count
-        return max(0, min(len(backlog.ready) + len(backlog.alone) + ahead_count, self._free_count()))
+        count = len(backlog.ready) + len(backlog.alone) + ahead_count
+        return max(0, min(count, self._free_count())) if count else 0
 
     @property
     def is_starting(self) -> bool:
@@ -792,7 +793,8 @@ class QueuePartitionState:
             self._backlog, self._locks, self._archiver, end_offset=self.end_offset, is_full=self._read_ahead.is_full
         )
         # What waits for the end of a transaction is its worker's, too.
-        return replace(described, in_flight_count=described.in_flight_count + self.transactions.count)
+        count = self.transactions.count
+        return replace(described, in_flight_count=described.in_flight_count + count) if count else described
 
     def describe_record(self, offset: int) -> RecordDescription | None:
         """Describe a record; None if it is finished or has not been read."""

@@ -139,7 +139,7 @@ def test_a_broker_with_another_disk_counts_no_longer(stays: bool) -> None:
 def replace_image(scene: Scene, machine: SimulatedNode, **values: object) -> None:
     loader = scene.node(machine).loader
     image: MetadataImage = replace(loader.image, **values)  # type: ignore[arg-type]
-    loader._image = image
+    loader.image = image
     scene.look(machine)
 
 
@@ -169,7 +169,7 @@ def test_a_controller_with_another_state() -> None:
 
 def test_metadata_that_goes_back() -> None:
     async def act(scene: Scene) -> None:
-        scene.node(scene.leader).loader._image = scene.invariants._metadata._images[3]
+        scene.node(scene.leader).loader.image = scene.invariants._metadata._images[3]
         scene.look(scene.leader)
 
     assert "metadata-regression" in found(act)

@@ -84,6 +84,8 @@ class ServedQueue:
         self._last_give_back: tuple[Subscriber, int] | None = None
         """The latest give-back, until it is confirmed."""
         self._is_leading = self._is_woken = self._is_check_due = self._is_over = self._is_timing_reserves = False
+        self._is_idle = False
+        """The task waits between two steps, and not within an operation."""
         self._waiter: asyncio.Future[None] | None = None
         self._task = environment.scope.spawn(self._run(), name="queue")
 
@@ -130,7 +132,15 @@ class ServedQueue:
     def on_queue_changed(self) -> None:
         """See `StockUser`."""
         self._confirm()
-        self.wake()
+        if not (self._is_idle and self._is_caught_up()):
+            self.wake()
+
+    def _is_caught_up(self) -> bool:
+        """Whether the consumers wait only for new records, so that `_deliver` has nothing to do."""
+        dispatch = self._dispatch
+        if dispatch is None or not dispatch.consumers.credit:
+            return False
+        return dispatch.stock.is_awaited and not dispatch.stock.has_ready
 
     def on_queue_over(self) -> None:
         """See `StockUser`."""
@@ -235,7 +245,9 @@ class ServedQueue:
             if turns.is_full:
                 await turns.next()
         elif self.subscribers or self._unconfirmed:
+            self._is_idle = True
             await self.wait()
+            self._is_idle = False
 
     def _load(self) -> Dispatch:
         if self._dispatch is None:

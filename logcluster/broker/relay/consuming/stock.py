@@ -218,7 +218,8 @@ class Stock:
             await self.settle(counts, GIVE_BACK)
             raise
         else:
-            await self.settle({offset: counts[offset] for offset in left}, GIVE_BACK)
+            if left:
+                await self.settle({offset: counts[offset] for offset in left}, GIVE_BACK)
             if not self.core.relayed.is_reserved(offsets[-1]):
                 await self.until(lambda: self.core.relayed.is_reserved(offsets[-1]))
         finally:
@@ -230,12 +231,13 @@ class Stock:
     async def _limit_size(self, taken: Taken) -> Taken:
         """Adapt the next round to the size of these records, and give back what would make a frame too large."""
         portions = taken.portions
-        size_bytes = sum(
-            [one.batch.records_size_bytes * len(one.offsets) // len(one.batch.cut.offsets) for one in portions]
-        )
+        size_bytes = batches_bytes = 0
+        for batch, offsets in portions:
+            size_bytes += batch.records_size_bytes * len(offsets) // len(batch.cut.offsets)
+            batches_bytes += batch.records_size_bytes
         fitting_count = max(1, len(taken.counts) * ROUND_SIZE_BYTES // max(1, size_bytes))
         self._round_count = min(4 * self._round_count, fitting_count, ROUND_COUNT_MAX)
-        if sum([portion.batch.records_size_bytes for portion in portions]) <= BATCH_SIZE_BYTES_MAX:
+        if batches_bytes <= BATCH_SIZE_BYTES_MAX:
             return taken
         kept: dict[int, int] = {}
         rest, size_bytes = taken.counts, 0
