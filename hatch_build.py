@@ -33,6 +33,7 @@ MODULES: Final = (
     "logcluster/broker/requests/batch_checks.py",
     "logcluster/broker/requests/batch_times.py",
     "logcluster/broker/requests/produce.py",
+    "logcluster/broker/requests/produce_call.py",
     "logcluster/broker/requests/append_batcher.py",
     "logcluster/core/replication/follower.py",
     "logcluster/core/replication/in_sync.py",

@@ -14,9 +14,9 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.peers import Peers, RetryPolicy
-from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.partitions import NamesPartition
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.caller import THIS_NODE
@@ -137,14 +137,17 @@ def append_locally(
         on_end: receives the error and the base offset of each batch, possibly before this function returns.
     """
     errors: list[LogClusterError | None] = [None] * len(batches)
-    offsets = [-1] * len(batches)
+    incoming = [
+        IncomingBatch(item.topic, item.partition, item.topic_id, data, leader_epoch, index)
+        for index, (item, data, leader_epoch) in enumerate(batches)
+    ]
 
-    def report(index: int, produced: Produced | None, error: LogClusterError | None) -> None:
-        errors[index] = error
-        if produced is not None:
-            offsets[index] = produced.base_offset
+    def note_error(batch: IncomingBatch, error: LogClusterError) -> None:
+        errors[batch.part] = error
 
-    call = produce.open(THIS_NODE, report, partial(on_end, errors, offsets), acks_all=True, timeout_ms=timeout_ms)
-    for index, (partition, data, leader_epoch) in enumerate(batches):
-        call.append(partition, data, index, leader_epoch=leader_epoch)
+    def end() -> None:
+        on_end(errors, [batch.position[0] for batch in incoming])
+
+    call = produce.open(THIS_NODE, note_error, end, acks_all=True, timeout_ms=timeout_ms)
+    produce.append(call, incoming)
     call.end()

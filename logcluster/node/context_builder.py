@@ -96,7 +96,7 @@ class ContextBuilder:
         hosted, link = HostedReplicas(broker.replicas, clock), TransactionLink(components)
         broker.replicas.bound_producers(producers := ProducerBudget(pools["producers"]))
         produce = ProduceHandler(
-            broker.replicas,
+            broker.replicas.hosted,
             clock=clock,
             disk=disk,
             turns=turns,
@@ -107,7 +107,7 @@ class ContextBuilder:
             ),
             storage=broker.storage_quotas,
             new_logs=broker.replicas.new_logs,
-            end_turn=self._turn_end.run,
+            turn_end=self._turn_end,
             producers=producers,
         )
         produce.may_be_replaced = broker.isolation.may_be_replaced

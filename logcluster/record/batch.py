@@ -60,7 +60,7 @@ _RECORD_SIZE_BYTES_MIN: Final = 7
 """One byte each for length, attributes, timestamp, offset, key length, value length and header count."""
 _LISTED_AT_ONCE_MAX: Final = 10_000
 _KNOWN_CLIENT_ATTRIBUTES: Final = 0x3F
-_UNCOMPRESSED: Final = Compression.NONE
+_FLAGS: Final = ~CODEC_MASK
 
 _is_crc_right: Final = check_crc
 """The function under a name that the parameter of `decode_records` does not hide."""
@@ -79,34 +79,36 @@ def validate_batch(data: Buffer, *, size_bytes_max: int) -> BatchHeader:
         InvalidTimestamp: it claims append time, which only a broker sets.
         InvalidRecord: its counts, producer or flags contradict each other.
     """
-    if len(data) > size_bytes_max:
+    size_bytes = len(data)
+    if size_bytes > size_bytes_max:
         raise MessageTooLarge(
-            f"a batch of {len(data)} bytes exceeds the maximum of {size_bytes_max} bytes",
-            size_bytes=len(data),
+            f"a batch of {size_bytes} bytes exceeds the maximum of {size_bytes_max} bytes",
+            size_bytes=size_bytes,
             size_bytes_max=size_bytes_max,
         )
     header = read_header(data)
-    if header.size_bytes != len(data):
+    if header.size_bytes != size_bytes:
         raise CorruptMessage(
-            f"the batch header declares {header.size_bytes} bytes, but the batch has {len(data)}",
+            f"the batch header declares {header.size_bytes} bytes, but the batch has {size_bytes}",
             size_bytes=header.size_bytes,
         )
     if not _is_crc_right(data, 0, header):
         raise CorruptMessage("the batch has an invalid checksum", crc=header.crc)
-    count = header.record_count
-    if count != header.last_offset_delta + 1 or not 1 <= count <= RECORDS_PER_BATCH_MAX:
+    count, attributes = header.record_count, header.attributes
+    if count != header.last_offset_delta + 1 or count > RECORDS_PER_BATCH_MAX:  # the delta is never negative
         raise InvalidRecord("the batch has an invalid record count", record_count=count)
-    codec = header.attributes & CODEC_MASK
-    if not codec and count * _RECORD_SIZE_BYTES_MIN > header.size_bytes - HEADER_SIZE_BYTES:
+    if count * _RECORD_SIZE_BYTES_MIN > size_bytes - HEADER_SIZE_BYTES and not attributes & CODEC_MASK:
         raise InvalidRecord("the batch is too small for its record count", record_count=count)
-    if header.attributes != codec or header.producer_id >= 0:
-        _check_client_fields(header)
-    if codec:
+    if attributes & _FLAGS:
+        _check_flags(header)
+    if (header.producer_epoch < 0 or header.base_sequence < 0) and header.producer_id >= 0:
+        raise InvalidRecord("a batch with a producer ID must have an epoch and a sequence number")
+    if attributes & CODEC_MASK:
         _ = header.codec  # raises if there is none
     return header
 
 
-def _check_client_fields(header: BatchHeader) -> None:
+def _check_flags(header: BatchHeader) -> None:
     attributes = header.attributes
     if attributes & CONTROL_FLAG:
         raise InvalidRecord("clients cannot write control batches")
@@ -114,10 +116,7 @@ def _check_client_fields(header: BatchHeader) -> None:
         raise InvalidTimestamp("clients cannot set the append time")
     if attributes & ~_KNOWN_CLIENT_ATTRIBUTES:
         raise InvalidRecord("the batch has unknown attributes", attributes=attributes)
-    if header.producer_id >= 0:
-        if header.producer_epoch < 0 or header.base_sequence < 0:
-            raise InvalidRecord("a batch with a producer ID must have an epoch and a sequence number")
-    elif attributes & TRANSACTIONAL_FLAG:
+    if attributes & TRANSACTIONAL_FLAG and header.producer_id < 0:
         raise InvalidRecord("a transactional batch must have a producer ID")
 
 

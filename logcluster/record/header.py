@@ -154,7 +154,7 @@ class BatchHeader(NamedTuple):
         return TimestampType.LOG_APPEND_TIME if self.attributes & APPEND_TIME_FLAG else TimestampType.CREATE_TIME
 
 
-NewBatch = tuple[bytes, BatchHeader]
+NewBatch = tuple[bytes | memoryview, BatchHeader]
 """A client's batch and its header."""
 
 

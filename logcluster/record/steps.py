@@ -24,7 +24,7 @@ from logcluster.model.limits import (
     KIB,
 )
 from logcluster.model.steps import STEP_COST_MAX, Steps
-from logcluster.record.compression import Compression, Concatenated, compress, decompress
+from logcluster.record.compression import Buffer, Compression, Concatenated, compress, decompress
 from logcluster.record.header import CODEC_MASK, HEADER_SIZE_BYTES, BatchHeader, seal
 from logcluster.record.runs import next_run
 from logcluster.record.timestamps import NO_TIMESTAMP, RecordTimes
@@ -111,24 +111,31 @@ class BatchRecords:
     Args:
         data: exactly one batch, whose checksum has been verified.
         size_bytes_max: the limit for the uncompressed records.
+        origin: the position of `data` in its underlying object, if it is a view.
 
     Raises:
         MessageTooLarge: the records would exceed the limit; they were not decompressed.
         CorruptMessage: the records cannot be decompressed.
     """
 
-    __slots__ = ("_buffer", "_data", "_position", "header", "times")
+    __slots__ = ("_buffer", "_data", "_origin", "_position", "header", "times")
 
     def __init__(
-        self, data: bytes, header: BatchHeader, *, size_bytes_max: int = DECOMPRESSED_BATCH_SIZE_BYTES_MAX
+        self,
+        data: bytes | memoryview,
+        header: BatchHeader,
+        *,
+        size_bytes_max: int = DECOMPRESSED_BATCH_SIZE_BYTES_MAX,
+        origin: int | None = None,
     ) -> None:
         self.header = header
         self.times: RecordTimes = _NO_TIMES
         """Of the records that have been checked."""
         self._data = data
+        self._origin = origin
         codec = header.codec
         if codec is Compression.NONE:
-            self._buffer = data
+            self._buffer: bytes | memoryview = data
             self._position = HEADER_SIZE_BYTES
         else:
             self._buffer = decompress(codec, memoryview(data)[HEADER_SIZE_BYTES:], size_bytes_max=size_bytes_max)
@@ -146,7 +153,8 @@ class BatchRecords:
 
     def contains_any(self, markers: Iterable[bytes]) -> bool:
         """Whether the uncompressed bytes contain one of these."""
-        return any(marker in self._buffer for marker in markers)
+        buffer = bytes(self._buffer)  # `in` finds no substring of a memoryview
+        return any(marker in buffer for marker in markers)
 
     def as_one_stream(self) -> bytes:
         """The compressed batch with its records compressed again, as a single stream."""
@@ -155,10 +163,17 @@ class BatchRecords:
     def check_run(self, checked_count: int, keys: KeyWatch | None) -> int:
         """Check the next records together if they have the same layout. Returns their number, or 0."""
         count = min(self.header.record_count - checked_count, _RUN_RECORDS_MAX)
-        found = next_run(self._buffer, self._position, count, self.header) if count >= _RUN_RECORDS_MIN else None
+        source: Buffer = self._buffer
+        origin = 0
+        if source is self._data and isinstance(source, memoryview) and self._origin is not None:
+            # Slices with a step are several times slower on a view than on its underlying object.
+            source, origin = cast("Buffer", source.obj), self._origin
+        found = next_run(source, origin + self._position, count, self.header) if count >= _RUN_RECORDS_MIN else None
         if found is None:
             return 0
-        run, end = found
+        run, end = found[0], found[1] - origin
+        if end > len(self._buffer):
+            return 0
         times = run.time_range()
         if times is None or run.offsets[0] != self.header.base_offset + checked_count:
             return 0
@@ -276,7 +291,9 @@ def plain_batch(data: bytes | memoryview, header: BatchHeader, record_count: int
     return b"".join((data[:21], attributes, data[23:_COUNT_POSITION], record_count.to_bytes(4, "big"), records))
 
 
-def check_at_once(data: bytes, header: BatchHeader, keys: KeyWatch | None = None) -> tuple[int, RecordTimes] | None:
+def check_at_once(
+    data: bytes | memoryview, header: BatchHeader, keys: KeyWatch | None = None
+) -> tuple[int, RecordTimes] | None:
     """Do the work of `check_in_steps` in one step; None, and nothing done, for a large or concatenated batch.
 
     Returns: what it has cost, in looks at a record, and the times of the records.

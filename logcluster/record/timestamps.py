@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.model.errors import InvalidTimestamp
-from logcluster.record.header import HEADER_SIZE_BYTES, BatchHeader, read_header, seal
+from logcluster.record.header import HEADER_SIZE_BYTES, BatchHeader, NewBatch, read_header, seal
 
 NO_TIMESTAMP: Final = -1
 """What records and batches without a timestamp carry; below every real one."""
@@ -74,7 +74,7 @@ def _wrong_unit(timestamp_ms: int, now_ms: int) -> str:
     return "seconds" if timestamp_ms < now_ms // _SECONDS_BELOW else ""
 
 
-def correct_newest(batch: bytes, header: BatchHeader, times: RecordTimes) -> tuple[bytes, BatchHeader]:
+def correct_newest(batch: bytes | memoryview, header: BatchHeader, times: RecordTimes) -> NewBatch:
     """The batch with the largest timestamp that its records really have, and a new checksum, if its header is wrong.
 
     Retention and look-ups by time go by the header alone. It is corrected, not refused, as Kafka does: widespread

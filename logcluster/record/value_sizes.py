@@ -11,7 +11,7 @@ from logcluster.record.header import BatchHeader
 from logcluster.record.steps import READER_ERRORS, raise_corrupt
 
 
-def value_sizes(data: bytes, header: BatchHeader) -> tuple[Sequence[int], Sequence[int]]:
+def value_sizes(data: bytes | memoryview, header: BatchHeader) -> tuple[Sequence[int], Sequence[int]]:
     """Return the offsets of a checked batch's records, and the uncompressed size of each value.
 
     Raises:
@@ -19,7 +19,7 @@ def value_sizes(data: bytes, header: BatchHeader) -> tuple[Sequence[int], Sequen
     """
     offsets, sizes = [], []
     try:
-        for record in open_records(data, header)[0]:
+        for record in open_records(bytes(data), header)[0]:
             offsets.append(record.offset)
             sizes.append(len(record.value or b""))
     except READER_ERRORS as error:

@@ -13,11 +13,11 @@ from typing import Any, Final
 import grpc
 
 from logcluster.api.typed_records import TypedRecords, add_records, is_typed_format
-from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition, Part, Write
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.broker.requests.partitions import check_partition_count, in_turns
-from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
+from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.produce_call import IncomingBatch, ProduceCall
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.replication.read_replica import ClientLocation
@@ -96,8 +96,10 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                 future.set_result(response)
 
         call, response = self._open(request, caller, answer)
-        async for item in in_turns(request.partitions, self._turns):
-            _append(call, response, item)
+        for start in range(0, len(request.partitions), PARTITIONS_PER_TURN):
+            if start:
+                await self._turns.next()
+            self._produce.append(call, _batches(request.partitions[start : start + PARTITIONS_PER_TURN], response))
         if self._quotas is not None and self._quotas.is_on:
             self._measure(self._quotas, request, call, response)
         throttle_ms = response.throttle_ms
@@ -109,8 +111,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     ) -> None:
         """As `Produce`, for a carrier that needs no task per call, and a request that is quick to parse."""
         call, response = self._open(request, caller, answer)
-        for item in request.partitions:
-            _append(call, response, item)
+        self._produce.append(call, _batches(request.partitions[:], response))
         if self._quotas is not None and self._quotas.is_on:
             self._measure(self._quotas, request, call, response)
         call.end()
@@ -119,7 +120,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     def _measure(
         quotas: Quotas,
         request: pb.ProduceRequest,
-        call: ProduceCall[pb.PartitionAck],
+        call: ProduceCall,
         response: pb.ProduceResponse,
     ) -> None:
         """Say how long the client is to wait after so many records; if it would not, let the answer wait."""
@@ -127,11 +128,11 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         if throttle_ms:
             response.throttle_ms = throttle_ms
             if not request.slows_down:
-                call.ended = partial(_answer_late, quotas, call.deadline_ms, response, call.ended)
+                call.on_end = partial(_answer_late, quotas, call.deadline_ms, response, call.on_end)
 
     def _open(
         self, request: pb.ProduceRequest, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
-    ) -> tuple[ProduceCall[pb.PartitionAck], pb.ProduceResponse]:
+    ) -> tuple[ProduceCall, pb.ProduceResponse]:
         acks_all = _IS_ACKS_ALL.get(request.acks)
         if acks_all is None:
             raise InvalidRequiredAcks(acks=request.acks)
@@ -142,11 +143,12 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         response = pb.ProduceResponse()
         call = self._produce.open(
             caller,
-            _acknowledge,
+            _refuse,
             partial(answer, response),
             acks_all=acks_all,
             timeout_ms=request.timeout_ms,
             transactional_id=request.transactional_id,
+            on_append=_acknowledge,
         )
         return call, response
 
@@ -349,15 +351,18 @@ def _fetch_partition(item: pb.FetchPartition, is_committed_only: bool, client: C
     )
 
 
-def _append(call: ProduceCall[pb.PartitionAck], response: pb.ProduceResponse, item: pb.PartitionProduce) -> None:
-    ack = response.partitions.add(topic=item.topic, partition=item.partition)
-    batch = item.batch  # every look at the field copies it
-    call.append(
-        item,
-        TypedRecords(item.records) if not batch and item.records.records else batch,
-        ack,
-        leader_epoch=item.leader_epoch if item.HasField("leader_epoch") else None,
-    )
+def _batches(items: list[pb.PartitionProduce], response: pb.ProduceResponse) -> list[IncomingBatch]:
+    """Decode partitions of a request, and add their parts to the response."""
+    batches = []
+    for item in items:
+        topic, partition, data = item.topic, item.partition, item.batch  # every access to a field copies it
+        ack = response.partitions.add(topic=topic, partition=partition)
+        leader_epoch = item.leader_epoch if item.HasField("leader_epoch") else None
+        batch = IncomingBatch(topic, partition, item.topic_id, data, leader_epoch, ack)
+        if not data and item.records.records:
+            batch.records = TypedRecords(item.records)
+        batches.append(batch)
+    return batches
 
 
 def _answer_late(quotas: Quotas, deadline_ms: int, response: pb.ProduceResponse, answer: Callable[[], None]) -> None:
@@ -367,11 +372,13 @@ def _answer_late(quotas: Quotas, deadline_ms: int, response: pb.ProduceResponse,
     asyncio.get_running_loop().call_later(hold_ms / 1000, answer)
 
 
-def _acknowledge(ack: pb.PartitionAck, produced: Produced | None, error: LogClusterError | None) -> None:
-    if produced is not None:
-        ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
-    if error is not None:
-        set_error(ack, error)
+def _acknowledge(batch: IncomingBatch) -> None:
+    ack = batch.part
+    ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = batch.position
+
+
+def _refuse(batch: IncomingBatch, error: LogClusterError) -> None:
+    set_error(batch.part, error)
 
 
 def set_error(answer: pb.PartitionAck | pb.PartitionFetch | pb.PartitionOffset, error: LogClusterError) -> None:

@@ -12,8 +12,7 @@ from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.costs import STEP_COST
 from logcluster.api.kafka.codec.produce import (
     PRODUCE,
-    PartitionAck,
-    PartitionRecords,
+    Failure,
     ProduceRequest,
     read_produce,
     write_produced,
@@ -21,9 +20,8 @@ from logcluster.api.kafka.codec.produce import (
 from logcluster.api.kafka.errors import leader_of, produce_error_code
 from logcluster.api.kafka.record_errors import record_errors
 from logcluster.api.kafka.requests import Answer, Handler, HangUp, Presence, Request, Served
-from logcluster.api.kafka.sequence_gaps import Attempt
-from logcluster.broker.requests.append_batcher import Produced
-from logcluster.broker.requests.produce import ProduceCall, ProduceHandler
+from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.produce_call import IncomingBatch, ProduceCall
 from logcluster.broker.requests.visibility import message_without_name
 from logcluster.model.errors import (
     InvalidRecord,
@@ -51,17 +49,6 @@ _BATCH_START: Final = Struct(">qiib")
 _BATCH_SIZE_FROM: Final = 12
 
 
-class _Part(PartitionAck):
-    """The result for one partition, and the place of its batch among those of the connection."""
-
-    __slots__ = ("attempt", "previous")
-    attempt: Attempt | None
-    previous: Attempt | None
-
-    def follows_failure(self) -> bool:
-        return self.previous is not None and self.previous.error_code != 0
-
-
 class ProduceRequests:
     """Handles Produce requests, and responds as soon as each has the required acknowledgements."""
 
@@ -84,123 +71,116 @@ class ProduceRequests:
         asked = run_one(reading)
         if asked is None:
             return partial(self._produce_in_turns, reading)
-        acks = [_Part(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
-
-        def end() -> None:
-            answer(_failed_silently(acks) if asked.acks == ACKS_NONE else (run_all(self._write(acks, request)),))
-
-        call = self._open(request, asked, end)
-        for item, ack in zip(asked.partitions, acks, strict=True):
-            _append(call, asked, item, ack, request)
+        failures: list[Failure] = []
+        call = self._open(request, asked, failures, partial(self._answer, request, asked, failures, answer))
+        self._append(request, asked, call, asked.batches)
         call.end()
         return None
+
+    def _answer(
+        self, request: Request, asked: ProduceRequest, failures: list[Failure], answer: Callable[[Answer], None]
+    ) -> None:
+        answer(
+            _failed_silently(asked) if asked.acks == ACKS_NONE else (run_all(self._write(request, asked, failures)),)
+        )
 
     async def _produce_in_turns(self, reading: Steps[ProduceRequest], request: Request) -> Answer:
         """As `produce`, for very many partitions."""
         asked = await run_in_turns(reading, request.turns)
-        acks = [_Part(item.topic, item.partition, item.topic_id, item.records) for item in asked.partitions]
-        settled = asyncio.get_running_loop().create_future()
-
-        def end() -> None:
-            if not settled.done():
-                settled.set_result(None)
-
-        call = self._open(request, asked, end)
-        for index, (item, ack) in enumerate(zip(asked.partitions, acks, strict=True), 1):
-            _append(call, asked, item, ack, request)
-            if not index % PARTITIONS_PER_TURN:
+        failures: list[Failure] = []
+        settled = asyncio.Event()
+        call = self._open(request, asked, failures, settled.set)
+        for start in range(0, len(asked.batches), PARTITIONS_PER_TURN):
+            batches = asked.batches[start : start + PARTITIONS_PER_TURN]
+            self._append(request, asked, call, batches)
+            if len(batches) == PARTITIONS_PER_TURN:
                 request.turns.spend(STEP_COST)
                 await request.turns.next()
         call.end()
-        await settled
+        await settled.wait()
         if asked.acks == ACKS_NONE:
-            return _failed_silently(acks)
-        return (await run_in_turns(self._write(acks, request), request.turns),)
+            return _failed_silently(asked)
+        return (await run_in_turns(self._write(request, asked, failures), request.turns),)
 
-    def _open(self, request: Request, asked: ProduceRequest, ended: Callable[[], None]) -> ProduceCall[_Part]:
+    def _open(
+        self, request: Request, asked: ProduceRequest, failures: list[Failure], on_end: Callable[[], None]
+    ) -> ProduceCall:
         return self._produce.open(
             request.caller,
-            partial(self._report, request.presence, request.version),
-            ended,
+            partial(self._report, request.presence, request.version, failures),
+            on_end,
             acks_all=asked.acks == ACKS_ALL,
             timeout_ms=max(asked.timeout_ms, 0),
             transactional_id=asked.transactional_id,
             is_announced=request.version < WITHOUT_ANNOUNCEMENT,
-            follows_failure=_Part.follows_failure,
         )
+
+    def _append(self, request: Request, asked: ProduceRequest, call: ProduceCall, batches: list[IncomingBatch]) -> None:
+        if request.presence is not None:
+            request.presence.gaps.note_batches(batches)
+        if request.over_quota is not None:
+            # Clients retry this code; Kafka never returns THROTTLING_QUOTA_EXCEEDED for Produce.
+            _refuse(call, batches, NotEnoughReplicas(request.over_quota.message))
+        elif not ACKS_ALL <= asked.acks <= ACKS_LEADER:
+            _refuse(call, batches, InvalidRequiredAcks(acks=asked.acks))
+        else:
+            if asked.has_unknown_topic:
+                message = "unknown topic id; the topic does not exist, or this broker has not learned of it yet"
+                _refuse(call, [batch for batch in batches if not batch.topic], UnknownTopicId(message))
+                batches = [batch for batch in batches if batch.topic]
+            self._produce.append(call, batches, _restate)
 
     def _report(
         self,
         presence: Presence | None,
         version: int,
-        ack: _Part,
-        produced: Produced | None,
-        error: LogClusterError | None,
+        failures: list[Failure],
+        batch: IncomingBatch,
+        error: LogClusterError,
     ) -> None:
-        """Record the result of one partition."""
-        if produced is not None:
-            ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = produced
-        if error is not None:
-            ack.error_code, ack.message = produce_error_code(error, version), error.message
-            if ack.previous is not None and ack.previous.error_code == UnknownProducerId.code:
-                # librdkafka would keep a retriable batch, and its commit would wait for it instead of failing.
-                ack.error_code = UnknownProducerId.code
-            if ack.attempt is not None:
-                ack.attempt.error_code = ack.error_code
-            if presence is not None:
-                ack.error_code = presence.gaps.code_for((ack.topic_id or ack.topic, ack.partition), ack.error_code)
-            if ack.topic_id and isinstance(error, TopicAuthorizationFailed):
-                ack.message = message_without_name(error, AclOperation.WRITE)  # it may know only the id
-            ack.base_offset = ack.log_append_time_ms = ack.log_start_offset = -1
-            ack.leader = leader_of(error)
-            if ack.records:
-                ack.record_errors = record_errors(ack.records, error, self._turns)
+        """Record the error of one partition."""
+        code, message = produce_error_code(error, version), error.message
+        if batch.previous is not None and batch.previous.error_code == UnknownProducerId.code:
+            # librdkafka would keep a retriable batch, and its commit would wait for it instead of failing.
+            code = UnknownProducerId.code
+        if batch.attempt is not None:
+            batch.attempt.error_code = code
+        if presence is not None:
+            code = presence.gaps.code_for((batch.topic_id or batch.topic, batch.partition), code)
+        if batch.topic_id and isinstance(error, TopicAuthorizationFailed):
+            message = message_without_name(error, AclOperation.WRITE)  # it may know only the id
+        culprits = record_errors(batch.data, error, self._turns) if batch.data else []
+        batch.part = Failure(code, message, leader_of(error), culprits)
+        failures.append(batch.part)
 
-    def _write(self, acks: list[_Part], request: Request) -> Steps[bytes]:
-        leaders = self._brokers.seen_by(request.caller).leaders(acks)
-        return write_produced(acks, request.version, leaders, throttle_ms=request.throttle_ms)
+    def _write(self, request: Request, asked: ProduceRequest, failures: list[Failure]) -> Steps[bytes]:
+        leaders = self._brokers.seen_by(request.caller).leaders(failures) if failures else ()
+        return write_produced(asked.topics, request.version, leaders, request.throttle_ms)
 
 
-def _append(
-    call: ProduceCall[_Part],
-    asked: ProduceRequest,
-    item: PartitionRecords,
-    ack: _Part,
-    request: Request,
-) -> None:
-    """Append what is for one partition, or say why not."""
-    if request.presence is None:
-        ack.attempt = ack.previous = None
-    else:
-        partition = item.topic_id or item.topic, item.partition
-        ack.attempt, ack.previous = request.presence.gaps.note_batch(partition, item.records)
-    error: LogClusterError | None = None
-    if request.over_quota is not None:
-        # Clients retry this code; Kafka never returns THROTTLING_QUOTA_EXCEEDED for Produce.
-        error = NotEnoughReplicas(request.over_quota.message)
-    elif asked.acks not in (ACKS_ALL, ACKS_LEADER, ACKS_NONE):
-        error = InvalidRequiredAcks(acks=asked.acks)
-    elif not item.topic:
-        error = UnknownTopicId("unknown topic id; the topic does not exist, or this broker has not learned of it yet")
-    elif not item.records or len(item.records) < _BATCH_START.size:
-        error = InvalidRecord("Produce requests must have a record batch for each partition")
-    else:
-        _offset, size_bytes, _epoch, magic = _BATCH_START.unpack_from(item.records)
-        if magic != MAGIC:
-            error = InvalidRecord(
-                f"Produce requests may only contain record batches with magic version {MAGIC}, not {magic}"
-            )
-        elif size_bytes + _BATCH_SIZE_FROM < len(item.records):
-            error = InvalidRecord("Produce requests may only contain one record batch per partition")
-        else:
-            call.append(item, item.records, ack)
-    if error is not None:
-        call.refuse(ack, error)
+def _refuse(call: ProduceCall, batches: list[IncomingBatch], error: LogClusterError) -> None:
+    for batch in batches:
+        call.refuse(batch, error)
 
 
-def _failed_silently(acks: list[_Part]) -> HangUp | None:
+def _restate(batch: IncomingBatch, error: LogClusterError) -> LogClusterError:
+    """Validation refuses anything but one batch of format 2. Kafka reports that as `INVALID_RECORD`."""
+    if len(batch.data) < _BATCH_START.size:
+        return InvalidRecord("Produce requests must have a record batch for each partition")
+    _offset, size_bytes, _epoch, magic = _BATCH_START.unpack_from(batch.data)
+    if magic != MAGIC:
+        return InvalidRecord(
+            f"Produce requests may only contain record batches with magic version {MAGIC}, not {magic}"
+        )
+    if size_bytes + _BATCH_SIZE_FROM < len(batch.data):
+        return InvalidRecord("Produce requests may only contain one record batch per partition")
+    return error
+
+
+def _failed_silently(asked: ProduceRequest) -> HangUp | None:
     """Without acks there is no answer; the end of the connection says that something was not written."""
-    refused = next((ack for ack in acks if ack.error_code), None)
-    if refused is None:
-        return None
-    return HangUp(f"a Produce request with acks=0 failed for {refused.topic}-{refused.partition}: {refused.message}")
+    for batch in asked.batches:
+        if batch.part is not None:
+            where = f"{batch.topic}-{batch.partition}"
+            return HangUp(f"a Produce request with acks=0 failed for {where}: {batch.part.message}")
+    return None

@@ -20,7 +20,7 @@ Rule = Callable[[bool, int], str | None]
 """`rule(has_key, timestamp_ms)` returns why a record is invalid, or None."""
 
 
-def record_errors(batch: bytes, error: LogClusterError, turns: LoopBudget) -> list[tuple[int, str]]:
+def record_errors(batch: bytes | memoryview, error: LogClusterError, turns: LoopBudget) -> list[tuple[int, str]]:
     """Return index and reason of each invalid record, within the limits above.
 
     The list is empty if the error concerns the batch as a whole.

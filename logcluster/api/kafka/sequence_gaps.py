@@ -9,28 +9,18 @@ librdkafka takes their success as proof that the refused batch is stored, and re
 
 from __future__ import annotations
 
-from collections.abc import Hashable
-from struct import Struct
+from collections.abc import Hashable, Iterable
+from struct import Struct, error as struct_error
 from typing import Final
 
 from logcluster.api.kafka.errors import RETRIED_BY_PRODUCERS
-from logcluster.core.replication.producer_state import advance_sequence
+from logcluster.broker.requests.produce_call import Attempt, IncomingBatch
 from logcluster.model.errors import NotEnoughReplicas, OutOfOrderSequenceNumber
-from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED
+from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED, SEQUENCE_MAX
 
 PARTITIONS_MAX: Final = 10_000
 _NUMBERS: Final = Struct(">43xqhii")
 """The producer ID, epoch, base sequence and record count in a batch header."""
-
-
-class Attempt:
-    """One transmission of an idempotent batch."""
-
-    __slots__ = ("error_code", "next_sequence")
-
-    def __init__(self, next_sequence: int) -> None:
-        self.next_sequence = next_sequence
-        self.error_code = 0
 
 
 class SequenceGaps:
@@ -44,22 +34,25 @@ class SequenceGaps:
         self._latest: dict[int, Attempt] = {}
         """By the hash of the partition, producer ID and epoch."""
 
-    def note_batch(self, partition: Hashable, batch: bytes | None) -> tuple[Attempt | None, Attempt | None]:
-        """Return a batch's attempt, and the one that it continues. Call it in the order of arrival.
+    def note_batches(self, batches: Iterable[IncomingBatch]) -> None:
+        """Give each idempotent batch its attempt, and the one that it continues. Call it in the order of arrival.
 
         A client that retries returns to its oldest unresolved batch, which therefore continues nothing.
         """
-        if batch is None or len(batch) < _NUMBERS.size:
-            return None, None
-        producer_id, epoch, sequence, count = _NUMBERS.unpack_from(batch)
-        if producer_id < 0:
-            return None, None
-        latest, key = self._latest, hash((partition, producer_id, epoch))
-        previous = latest.pop(key, None)
-        attempt = latest[key] = Attempt(advance_sequence(sequence, count))
-        if len(latest) > PARTITIONS_MAX:
+        latest = self._latest
+        for batch in batches:
+            try:
+                producer_id, epoch, sequence, count = _NUMBERS.unpack_from(batch.data)
+            except struct_error:
+                continue
+            if producer_id >= 0:
+                key = hash((batch.topic_id or batch.topic, batch.partition, producer_id, epoch))
+                previous = latest.pop(key, None)
+                batch.attempt = latest[key] = Attempt((sequence + count) & SEQUENCE_MAX)
+                if previous is not None and previous.next_sequence == sequence:
+                    batch.previous = previous
+        while len(latest) > PARTITIONS_MAX:
             del latest[next(iter(latest))]
-        return attempt, previous if previous is not None and previous.next_sequence == sequence else None
 
     def code_for(self, partition: Hashable, code: int) -> int:
         """Return the code to send instead of a batch's error code. Call it in the order of the partition's errors."""

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from logcluster.broker.replication.replica import Replica
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import LogClusterError, MessageTooLarge, Overloaded, UnknownServerError
 from logcluster.model.ids import TopicId
@@ -21,10 +22,9 @@ from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB, UNCHECKED_BATCHES
 from logcluster.model.probes import probe
 from logcluster.model.steps import Steps
 from logcluster.record.batch import validate_batch
-from logcluster.record.header import BatchHeader
 from logcluster.record.header_filter import HeaderFilter, filter_in_steps, with_records
-from logcluster.record.steps import BatchRecords, KeyWatch, check_at_once, check_in_steps, decompression_cost
-from logcluster.record.timestamps import RecordTimes, times_in_header
+from logcluster.record.steps import BatchRecords, check_at_once, check_in_steps, decompression_cost
+from logcluster.record.timestamps import times_in_header
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
@@ -54,20 +54,9 @@ def producer_of(replica: Replica, producer_id: int) -> ProducerPartition:
     return ProducerPartition(replica.topic_id, replica.index, producer_id)
 
 
-class CheckedBatch(NamedTuple):
-    """A batch that may be appended."""
-
-    batch: bytes
-    header: BatchHeader
-    times: RecordTimes
-    keys: KeyWatch | None = None
-    """Knows whether a record has no key; None when nobody asked."""
-
-
-_new_tuple: Final = tuple.__new__
-"""Calling the class takes twice as long."""
-Prepare = Callable[[], Coroutine[Any, Any, CheckedBatch]]
-GoOn = Callable[[CheckedBatch | LogClusterError], None]
+Prepare = Callable[[], Coroutine[Any, Any, None]]
+"""The work that remains before a batch may be appended."""
+GoOn = Callable[[LogClusterError | None], None]
 """Told once; what it raises is logged."""
 
 
@@ -101,46 +90,48 @@ class BatchChecks:
         """Whether a batch of this producer has to wait, because another one does, or because this turn is full."""
         return self.turns.is_full or (bool(self.queues) and producer_of(replica, producer_id) in self.queues)
 
-    def begin(self, batch: bytes, header: BatchHeader, keys: KeyWatch | None = None) -> CheckedBatch | Prepare:
-        """Check a batch now; returns what is left to do if that takes longer.
-
-        Args:
-            keys: to notice records without a key; they are looked at then in any case.
+    def begin(self, batch: IncomingBatch) -> Prepare | None:
+        """Check a batch now and set its `times`, or return the remaining work if that takes longer.
 
         Raises:
             CorruptMessage, InvalidRecord: see `check_in_steps`.
         """
-        if not self.is_deep and keys is None:
-            return CheckedBatch(batch, header, times_in_header(header))
+        if not self.is_deep and batch.keys is None:
+            batch.times = times_in_header(batch.header)
+            return None
         try:
-            checked = check_at_once(batch, header, keys)
-            if checked is not None:
-                cost, times = checked
-                self.turns.spend(cost)
-                return _new_tuple(CheckedBatch, (batch, header, times, keys))
-            return self._begin_large(batch, header, keys)
+            checked = check_at_once(batch.data, batch.header, batch.keys)
+            if checked is None:
+                return self._begin_large(batch)
+            cost, batch.times = checked
+            self.turns.spend(cost)
+            return None
         except LogClusterError:
             # What it cost is not known, and there may be more of its kind.
             self.turns.spend(TURN_COST_MAX)
             raise
 
-    def _begin_large(self, batch: bytes, header: BatchHeader, keys: KeyWatch | None) -> CheckedBatch | Prepare:
+    def _begin_large(self, batch: IncomingBatch) -> Prepare | None:
+        header = batch.header
         try:
-            records = BatchRecords(batch, header, size_bytes_max=DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX)
+            records = BatchRecords(
+                batch.data, header, size_bytes_max=DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX, origin=batch.origin
+            )
         except MessageTooLarge:
             # Some codecs notice only when they have decompressed that much.
             self.turns.spend(decompression_cost(header.codec, DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX))
-            return partial(self._check_large, batch, header, keys)
+            return partial(self._check_large, batch)
         self.turns.spend(decompression_cost(header.codec, records.size_bytes))
-        steps = check_in_steps(records, keys)
+        steps = check_in_steps(records, batch.keys)
         if self.turns.is_full or records.is_concatenated:
-            return partial(self._finish, batch, records, steps, keys)
+            return partial(self._finish, batch, records, steps)
         self.turns.spend(next(steps))
         if records.size_bytes:
-            return partial(self._finish, batch, records, steps, keys)
+            return partial(self._finish, batch, records, steps)
         for cost in steps:
             self.turns.spend(cost)
-        return CheckedBatch(batch, header, records.times, keys)
+        batch.times = records.times
+        return None
 
     def later(
         self,
@@ -152,7 +143,7 @@ class BatchChecks:
         user: str,
         waiting_size_bytes_max: int | None = None,
     ) -> None:
-        """Call `go_on` once with what `prepare` gives, behind everything of this producer that waits already.
+        """Call `go_on` once with the error of `prepare`, if any, behind this producer's waiting batches.
 
         Args:
             waiting_size_bytes_max: how much may wait, over all producers, this batch included; None: all there is room
@@ -199,9 +190,7 @@ class BatchChecks:
                 self._count(waiting.user, -waiting.size_bytes)
             del self.queues[producer]
 
-    async def check(
-        self, batch: bytes, header: BatchHeader, keys: KeyWatch | None = None, *, is_brief: bool = False
-    ) -> CheckedBatch:
+    async def check(self, batch: IncomingBatch, *, is_brief: bool = False) -> None:
         """Check a batch of any size, a step per turn.
 
         Args:
@@ -211,96 +200,91 @@ class BatchChecks:
             MessageTooLarge: it would decompress to more than the limit.
             CorruptMessage, InvalidRecord: see `check_in_steps`.
         """
-        if not self.is_deep and keys is None:
-            return CheckedBatch(batch, header, times_in_header(header))
-        await self.turns.next(is_brief=is_brief)
-        checked = check_at_once(batch, header, keys)
-        if checked is not None:
-            self.turns.spend(checked[0])
-            return CheckedBatch(batch, header, checked[1], keys)
-        outcome = self._begin_large(batch, header, keys)
-        return outcome if isinstance(outcome, CheckedBatch) else await outcome()
+        if self.is_deep or batch.keys is not None:
+            await self.turns.next(is_brief=is_brief)
+        rest = self.begin(batch)
+        if rest is not None:
+            await rest()
 
-    async def _check_large(self, batch: bytes, header: BatchHeader, keys: KeyWatch | None) -> CheckedBatch:
-        return await self._decompressed(
-            batch, header, lambda records: self._finish(batch, records, check_in_steps(records, keys), keys)
+    async def _check_large(self, batch: IncomingBatch) -> None:
+        await self._decompressed(
+            batch, lambda records: self._finish(batch, records, check_in_steps(records, batch.keys))
         )
 
-    async def _decompressed(
-        self, batch: bytes, header: BatchHeader, use: Callable[[BatchRecords], Awaitable[CheckedBatch]]
-    ) -> CheckedBatch:
-        if header.record_count <= LARGE_RECORD_COUNT_MAX:
+    async def _decompressed(self, batch: IncomingBatch, use: Callable[[BatchRecords], Awaitable[None]]) -> None:
+        if batch.header.record_count <= LARGE_RECORD_COUNT_MAX:
             async with self._large:
                 try:
                     records = await self._disk.run(
-                        lambda: BatchRecords(batch, header, size_bytes_max=LARGE_SIZE_BYTES_MAX)
+                        lambda: BatchRecords(batch.data, batch.header, size_bytes_max=LARGE_SIZE_BYTES_MAX)
                     )
                 except MessageTooLarge:
                     pass
                 else:
-                    return await use(records)
+                    await use(records)
+                    return
         probe("produce.huge_batch_checked")
         async with self._huge:
-            records = await self._disk.run(lambda: BatchRecords(batch, header))
-            return await use(records)
+            records = await self._disk.run(lambda: BatchRecords(batch.data, batch.header))
+            await use(records)
 
-    async def _finish(
-        self, batch: bytes, records: BatchRecords, steps: Steps[None], keys: KeyWatch | None
-    ) -> CheckedBatch:
+    async def _finish(self, batch: IncomingBatch, records: BatchRecords, steps: Steps[None]) -> None:
         probe("produce.checked_in_steps")
         await self.turns.next()
         await run_in_turns(steps, self.turns)
-        if not records.is_concatenated:
-            return CheckedBatch(batch, records.header, records.times, keys)
-        # Many consumers read only the first stream of a batch (docs/adr/0030).
-        batch = await self._disk.run(records.as_one_stream)
-        return CheckedBatch(batch, validate_batch(batch, size_bytes_max=BATCH_SIZE_BYTES_MAX), records.times, keys)
+        batch.times = records.times
+        if records.is_concatenated:
+            # Many consumers read only the first stream of a batch (docs/adr/0030).
+            _replace_data(batch, await self._disk.run(records.as_one_stream))
 
-    def filtered(self, outcome: CheckedBatch | Prepare, header_filter: HeaderFilter) -> CheckedBatch | Prepare:
+    def filtered(self, batch: IncomingBatch, rest: Prepare | None, header_filter: HeaderFilter) -> Prepare | None:
         """Add the filtering of headers to a check, whether or not records are validated."""
-        if isinstance(outcome, CheckedBatch) and self._is_unaffected(outcome, header_filter):
-            return outcome
+        if rest is None and self._is_unaffected(batch, header_filter):
+            return None
 
-        async def prepare() -> CheckedBatch:
-            checked = outcome if isinstance(outcome, CheckedBatch) else await outcome()
-            rewrite = partial(self._rewrite, checked, header_filter)
-            return await self._decompressed(checked.batch, checked.header, rewrite)
+        async def prepare() -> None:
+            if rest is not None:
+                await rest()
+            await self._decompressed(batch, partial(self._rewrite, batch, header_filter))
 
         return prepare
 
-    def _is_unaffected(self, checked: CheckedBatch, header_filter: HeaderFilter) -> bool:
+    def _is_unaffected(self, batch: IncomingBatch, header_filter: HeaderFilter) -> bool:
         size_bytes = DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX
         try:
-            records = BatchRecords(checked.batch, checked.header, size_bytes_max=size_bytes)
+            records = BatchRecords(batch.data, batch.header, size_bytes_max=size_bytes)
             size_bytes = records.size_bytes
             return not records.contains_any(header_filter.markers)
         except MessageTooLarge:
             return False
         finally:
-            self.turns.spend(decompression_cost(checked.header.codec, size_bytes))
+            self.turns.spend(decompression_cost(batch.header.codec, size_bytes))
 
-    async def _rewrite(self, checked: CheckedBatch, header_filter: HeaderFilter, records: BatchRecords) -> CheckedBatch:
+    async def _rewrite(self, batch: IncomingBatch, header_filter: HeaderFilter, records: BatchRecords) -> None:
         if not records.contains_any(header_filter.markers):
-            return checked
+            return
         changed = await run_in_turns(filter_in_steps(records, header_filter), self.turns)
-        if changed is None:
-            return checked
-        batch = await self._disk.run(partial(with_records, checked.header, changed))
-        return checked._replace(batch=batch, header=validate_batch(batch, size_bytes_max=BATCH_SIZE_BYTES_MAX))
+        if changed is not None:
+            _replace_data(batch, await self._disk.run(partial(with_records, batch.header, changed)))
 
     async def close(self) -> None:
         """End what is under way; nobody is called any more."""
         await self._scope.close()
 
 
-async def _outcome(prepare: Prepare) -> CheckedBatch | LogClusterError:
+def _replace_data(batch: IncomingBatch, data: bytes) -> None:
+    batch.data, batch.header = data, validate_batch(data, size_bytes_max=BATCH_SIZE_BYTES_MAX)
+
+
+async def _outcome(prepare: Prepare) -> LogClusterError | None:
     # An error that is kept in a variable here would hold this frame and be held by it, and the batch with them.
     try:
-        return await prepare()
+        await prepare()
     except LogClusterError as error:
         return error
     except Exception as error:  # noqa: BLE001 - the others in the queue must not wait for ever
         return unexpected(error)
+    return None
 
 
 def unexpected(error: Exception) -> LogClusterError:

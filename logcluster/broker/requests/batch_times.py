@@ -7,7 +7,7 @@ from typing import Final
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.errors import InvalidTimestamp
-from logcluster.record.header import APPEND_TIME_FLAG, HEADER_SIZE_BYTES, BatchHeader, read_header, seal
+from logcluster.record.header import APPEND_TIME_FLAG, HEADER_SIZE_BYTES, BatchHeader, NewBatch, read_header, seal
 from logcluster.record.timestamps import RecordTimes, check_times, correct_newest
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
@@ -45,19 +45,19 @@ class AheadWarnings:
 
 
 def plain_times(replica: Replica, now_ms: int) -> tuple[int, int]:
-    """From when to when records are that need no look by `settle_times`, if the batch's header is right."""
+    """The range of timestamps that need neither `settle_times` nor a warning, if the batch's header is right."""
     config = replica.config
     if replica.stamps_append_time:
         return 0, -1  # none
     before_max_ms = config.message_timestamp_before_max_ms
     if _counts_from_arrival(replica):
         before_max_ms = min(before_max_ms, LATE_MS)
-    return max(0, now_ms - before_max_ms), now_ms + config.message_timestamp_after_max_ms
+    return max(0, now_ms - before_max_ms), now_ms + min(config.message_timestamp_after_max_ms, AHEAD_WARNING_MS)
 
 
 def settle_times(
-    replica: Replica, batch: bytes, header: BatchHeader, times: RecordTimes, now_ms: int
-) -> tuple[bytes, BatchHeader]:
+    replica: Replica, batch: bytes | memoryview, header: BatchHeader, times: RecordTimes, now_ms: int
+) -> NewBatch:
     """The batch as it may be appended: within the topic's limits, with its largest timestamp in the header.
 
     A topic that stamps append time takes every batch as it is. An AMQP or SQS queue counts its time to live from

@@ -43,43 +43,37 @@ class NamesPartition(Protocol):
         ...
 
 
-def find_partition(partitions: PartitionFinder, item: NamesPartition) -> Partition:
+def find_partition(partitions: PartitionFinder, item: NamesPartition, allows_restoring: bool = False) -> Partition:
     """The hosted replica of the partition whose records a client reads or writes.
 
     Raises:
         TopicBeingRestored: the topic is incomplete.
-        LogClusterError: as `find_any_partition`.
-    """
-    partition = find_any_partition(partitions, item)
-    if partition.replica.config.restore_id:
-        partition.replica.check_not_restoring()
-    return partition
-
-
-def find_any_partition(partitions: PartitionFinder, item: NamesPartition) -> Partition:
-    """The hosted replica of the partition that a client means, even if it is being restored.
-
-    Raises:
         UnknownTopicId: the topic of this name is another one than the client believes.
         UnknownTopicOrPartition, NotLeaderOrFollower: see `PartitionFinder`.
     """
     topic_id = item.topic_id
-    if not topic_id:
-        return partitions.partition(item.topic, item.partition)
     try:
         partition = partitions.partition(item.topic, item.partition)
     except NotLeaderOrFollower:
-        # Who leads another topic must not be told: its leader epochs say nothing about this one's.
-        with contextlib.suppress(NotLeaderOrFollower):
-            partitions.partition_by_id(TopicId(topic_id), item.partition)
+        if topic_id:
+            # Who leads another topic must not be told: its leader epochs say nothing about this one's.
+            with contextlib.suppress(NotLeaderOrFollower):
+                partitions.partition_by_id(TopicId(topic_id), item.partition)
         raise
-    if partition.topic_id != topic_id:
+    if topic_id and partition.topic_id != topic_id:
         raise UnknownTopicId(
             f"the topic id in the request does not match the current id of topic {item.topic!r}",
             topic=item.topic,
             topic_id=topic_id.hex(),
         )
+    if partition.replica.config.restore_id and not allows_restoring:
+        partition.replica.check_not_restoring()
     return partition
+
+
+def find_any_partition(partitions: PartitionFinder, item: NamesPartition) -> Partition:
+    """As `find_partition`, even if the topic is being restored."""
+    return find_partition(partitions, item, allows_restoring=True)
 
 
 def check_partition_count(items: Sized) -> None:

@@ -1,6 +1,6 @@
 """The produce path: validates a batch, appends it on the leader, and waits for the requested acknowledgements.
 
-A listener opens a `ProduceCall`, adds batches one by one, and ends it. Everything from finding the partition to
+A listener opens a `ProduceCall`, appends its batches, and ends it. Everything from finding the partition to
 appending is synchronous, and batches that take longer to validate keep their position (`batch_checks`), so the
 requests of one connection are appended in order. Batches remain opaque bytes; typed records are packed into a
 batch here. An error applies only to its partition. An appended batch never gets a definite error (P9).
@@ -9,21 +9,21 @@ batch here. An error applies only to its partition. An appended batch never gets
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.append_batcher import NEW_LOG_COST, AppendBatcher, Place, Produced
-from logcluster.broker.requests.batch_checks import BatchChecks, CheckedBatch, Prepare, producer_of
+from logcluster.broker.requests.append_batcher import NEW_LOG_COST, AppendBatcher
+from logcluster.broker.requests.batch_checks import BatchChecks, Prepare, producer_of
 from logcluster.broker.requests.batch_keys import watch_keys
-from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
+from logcluster.broker.requests.partitions import PartitionFinder, find_partition
+from logcluster.broker.requests.produce_call import IncomingBatch, OnAppend, OnError, ProduceCall
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.broker.requests.transactional_batches import (
     WAITING_SIZE_BYTES_MAX,
@@ -57,6 +57,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.step_runner import run_in_turns
+from logcluster.runtime.turn_end import TurnEnd
 
 _WRITE_TOPIC: Final = Operation.WRITE_TOPIC
 """A member of an enum takes long to look up."""
@@ -64,89 +65,6 @@ _WRITE_TOPIC: Final = Operation.WRITE_TOPIC
 
 BRIEF_RECORDS_MAX: Final = 64
 """Of a batch that does not wait behind the first batches of thousands of logs."""
-
-Part = TypeVar("Part")
-Report = Callable[[Part, Produced | None, LogClusterError | None], None]
-"""Told where a batch was written, at once; and what went wrong, if anything does, before or after that."""
-
-
-class ProduceCall(Generic[Part]):
-    """One produce request, whose partitions complete in any order. Created by `ProduceHandler.open`.
-
-    `Part` is the listener's handle for the batch of a partition: its part of the response.
-    """
-
-    __slots__ = (
-        "_errors",
-        "_handler",
-        "acks_all",
-        "caller",
-        "count",
-        "deadline_ms",
-        "ended",
-        "follows_failure",
-        "is_announced",
-        "report",
-        "size_bytes",
-        "transactional_id",
-    )
-
-    def __init__(
-        self,
-        handler: ProduceHandler,
-        caller: Caller,
-        report: Report[Part],
-        ended: Callable[[], None],
-        acks_all: bool,
-        deadline_ms: int,
-        transactional_id: str,
-        is_announced: bool,
-        follows_failure: Callable[[Part], bool] | None,
-    ) -> None:
-        self.caller = caller
-        self.transactional_id = transactional_id
-        self.is_announced = is_announced
-        self.follows_failure = follows_failure
-        self.report = report
-        self.acks_all = acks_all
-        self.deadline_ms = deadline_ms
-        self.count = 1
-        """Partitions that are not settled, and one for the request while it is being taken in."""
-        self.size_bytes = 0
-        """Of the records that were taken in, for quotas."""
-        self._handler = handler
-        self._errors = handler.errors
-        self.ended = ended
-
-    def append(
-        self, item: NamesPartition, batch: bytes | NewRecords, part: Part, *, leader_epoch: int | None = None
-    ) -> None:
-        """Append a batch, or records that are none yet, to one partition.
-
-        Args:
-            leader_epoch: in which the client believes; None: any.
-        """
-        try:
-            self._handler.take(self, item, batch, part, leader_epoch)
-        except LogClusterError as error:
-            self.refuse(part, error)
-
-    def refuse(self, part: Part, error: LogClusterError) -> None:
-        """A partition gets an error; that does not settle it."""
-        self._errors[type(error).__name__] += 1
-        self.report(part, None, error)
-
-    def settle(self, part: Part, error: LogClusterError | None) -> None:
-        """One partition is committed, or its outcome is unknown."""
-        if error is not None:
-            self.refuse(part, error)
-        self.end()
-
-    def end(self) -> None:
-        """One partition is settled; or, said by the listener, no more of them follow."""
-        self.count -= 1
-        if not self.count:
-            self.ended()
 
 
 class ProduceHandler:
@@ -157,7 +75,7 @@ class ProduceHandler:
         deep_check: validate every record of each batch, not only its header and checksum.
         joiner: adds partitions to transactions; if None, transactional batches are refused.
         new_logs: creates the files of many logs together; if None, the first batch of each log does.
-        end_turn: see `AppendBatcher`.
+        turn_end: see `AppendBatcher`.
     """
 
     def __init__(  # noqa: PLR0913 - the services of a node
@@ -172,7 +90,7 @@ class ProduceHandler:
         storage: StorageQuotas | None = None,
         joiner: TransactionJoiner | None = None,
         new_logs: NewLogs | None = None,
-        end_turn: Callable[[], None] | None = None,
+        turn_end: TurnEnd | None = None,
         producers: ProducerBudget | None = None,
     ) -> None:
         self._partitions = partitions
@@ -186,7 +104,7 @@ class ProduceHandler:
         self._disk = disk
         turns = turns or LoopBudget()
         self._checks = BatchChecks(disk=disk, turns=turns, is_deep=deep_check)
-        self._appends = AppendBatcher(clock=clock, turns=turns, end_turn=end_turn, producers=producers)
+        self._appends = AppendBatcher(clock=clock, turn_end=turn_end or TurnEnd(), producers=producers)
         self.errors: Counter[str] = Counter()
         """Partitions that were refused, by the error's name."""
 
@@ -202,225 +120,204 @@ class ProduceHandler:
     def open(
         self,
         caller: Caller,
-        report: Report[Part],
-        ended: Callable[[], None],
+        on_error: OnError,
+        on_end: Callable[[], None],
         *,
         acks_all: bool,
         timeout_ms: int = 0,
         transactional_id: str = "",
         is_announced: bool = False,
-        follows_failure: Callable[[Part], bool] | None = None,
-    ) -> ProduceCall[Part]:
+        on_append: OnAppend | None = None,
+    ) -> ProduceCall:
         """Begin a request.
 
         Args:
-            ended: called once, when all of it is settled, perhaps before `ProduceCall.end` returns.
+            on_error: called as soon as a batch fails, before or after its append.
+            on_end: called once, when all of it is settled, perhaps before `ProduceCall.end` returns.
             acks_all: settle a batch when every in-sync replica has it; otherwise as soon as it is appended here.
             timeout_ms: how long the replicas may take; 0: the default.
             transactional_id: whose transaction the batches belong to; empty: to none.
             is_announced: the producer has told the coordinator of the partitions; see `TransactionJoiner.join`.
-            follows_failure: whether the batch before this one has failed; for clients that pipeline their first ones.
+            on_append: called as soon as a batch has its `position`.
         """
         timeout_ms = min(timeout_ms or REQUEST_DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX)
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # Without names, which take as long as the rest.
         return ProduceCall(
-            self, caller, report, ended, acks_all, deadline_ms, transactional_id, is_announced, follows_failure
+            caller, on_append, on_error, on_end, acks_all, deadline_ms, transactional_id, is_announced, self.errors
         )
 
-    def take(
+    def append(
         self,
-        call: ProduceCall[Part],
-        item: NamesPartition,
-        batch: bytes | NewRecords,
-        part: Part,
-        leader_epoch: int | None,
+        call: ProduceCall,
+        batches: Iterable[IncomingBatch],
+        restate: Callable[[IncomingBatch, LogClusterError], LogClusterError] | None = None,
     ) -> None:
-        """Append now, or have the batch wait until its records have been looked at; see `ProduceCall.append`."""
-        place = self._appends.places.get((id(call.caller), item.topic, item.partition, item.topic_id))
-        if place is None:
-            place = self._find_place(call.caller, item, call.transactional_id)
-        partition, leadership = place.partition, place.leadership
-        if leader_epoch is not None and leader_epoch != leadership.leader_epoch:
-            leadership = partition.require_leader(leader_epoch)
+        """Append batches in order. A long request passes some of its batches in each turn.
+
+        Consecutive batches of a topic share one authorization, which does not outlast this synchronous call.
+
+        Args:
+            restate: returns the protocol's own error for a batch that is refused on arrival.
+        """
+        caller = call.caller
+        allowed_topic: str | None = None
+        header_filter: HeaderFilter | None = None
+        for batch in batches:
+            try:
+                if batch.topic != allowed_topic:
+                    self._access.check(caller, _WRITE_TOPIC, batch.topic)
+                    if self._storage.is_closing:
+                        self._storage.check(batch.topic, has_waited=caller.is_node or is_token(call.transactional_id))
+                    header_filter = self._access.header_filter(caller, batch.topic)
+                    allowed_topic = batch.topic
+                self.take(call, batch, header_filter)
+            except LogClusterError as error:
+                call.refuse(batch, error if restate is None else restate(batch, error))
+
+    def take(self, call: ProduceCall, batch: IncomingBatch, header_filter: HeaderFilter | None) -> None:
+        """Add an authorized batch to this round, or queue it until its records are validated."""
+        partition = find_partition(self._partitions, batch)
+        replica = partition.require_leader(batch.leader_epoch).replica
         if not call.acks_all and self.may_be_replaced(partition.topic_id_partition):
             raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
-        if isinstance(batch, bytes):
-            if not batch:
+        batch.call = call
+        batch.keys = KeyWatch() if replica.config.is_compacted else None
+        log = replica.log
+        is_new = log.log_end_offset == log.log_start_offset and self._appends.creates_log(partition)
+        if batch.records is None:
+            size_bytes = len(batch.data)
+            if not size_bytes:
                 raise InvalidRequest("a produce request must contain a batch or at least one record")
-            size_bytes = len(batch)
             call.size_bytes += size_bytes
-            header = validate_batch(batch, size_bytes_max=leadership.replica.config.max_message_bytes)
+            batch.header = header = validate_batch(batch.data, size_bytes_max=replica.config.max_message_bytes)
             if header.attributes & TRANSACTIONAL_FLAG or call.transactional_id:
-                self._take_transactional(call, partition, batch, header, part, leader_epoch)
+                self._take_transactional(partition, batch, header_filter)
                 return
             producer_id = header.producer_id
-            keys = KeyWatch() if place.watches_keys else None
-            outcome = self._check(batch, header, leadership.replica, keys, is_new=place.is_new)
+            rest = self._check(batch, replica, is_new)
         else:
             if call.transactional_id:
                 raise InvalidRequest("transactional records must be sent as a record batch")
-            size_bytes, is_small = batch.measure()
+            records = batch.records
+            batch.records = None
+            size_bytes, is_small = records.measure()
             call.size_bytes += size_bytes
-            producer = batch.producer()
+            producer = records.producer()
             producer_id = producer.producer_id
-            outcome = self._check_records(batch, producer, leadership.replica, is_small=is_small)
-        if place.header_filter is not None:
-            outcome = self._filtered(outcome, place.header_filter, leadership.replica)
-        if isinstance(outcome, CheckedBatch):
-            if place.is_new:
-                place.is_new = False
+            rest = self._check_records(batch, records, producer, replica, is_small=is_small)
+        if header_filter is not None:
+            rest = self._filtered(batch, rest, header_filter, replica)
+        if rest is None:
+            if is_new:
                 self._checks.turns.spend(NEW_LOG_COST)
-            call.count += 1
-            place.waiting.append((outcome, call, part, leader_epoch))
-            return
-        go_on = partial(self._go_on, partition, leader_epoch, call, part)
-        self._checks.later(
-            producer_of(partition.replica, producer_id),
-            outcome,
-            go_on,
-            size_bytes=size_bytes,
-            user=call.caller.principal,
-        )
+            self._appends.add(partition, batch)
+        else:
+            go_on, user = partial(self._go_on, partition, batch), call.caller.principal
+            self._checks.later(producer_of(replica, producer_id), rest, go_on, size_bytes=size_bytes, user=user)
         call.count += 1
 
-    def _find_place(self, caller: Caller, item: NamesPartition, transactional_id: str) -> Place:
-        """Where the caller's batches for a partition go in this turn, if it may write there and this broker leads."""
-        self._access.check(caller, _WRITE_TOPIC, item.topic)
-        if self._storage.is_closing:
-            self._storage.check(item.topic, has_waited=caller.is_node or is_token(transactional_id))
-        partition = find_partition(self._partitions, item)
-        partition.require_leader()
-        place = self._appends.open_place(caller, item, partition)
-        place.header_filter = self._access.header_filter(caller, item.topic)
-        return place
-
     def _filtered(
-        self, outcome: CheckedBatch | Prepare, header_filter: HeaderFilter, replica: Replica
-    ) -> CheckedBatch | Prepare:
-        if isinstance(outcome, CheckedBatch):
-            with contextlib.suppress(InvalidProducerEpoch, OutOfOrderSequenceNumber):
-                if replica.holds(outcome.header):  # a retry is not appended, and must not be refused (P9)
-                    return outcome
-        return self._checks.filtered(outcome, header_filter)
+        self, batch: IncomingBatch, rest: Prepare | None, header_filter: HeaderFilter, replica: Replica
+    ) -> Prepare | None:
+        if rest is None and _is_retry(batch, replica):  # it is not appended, and must not be refused (P9)
+            return None
+        return self._checks.filtered(batch, rest, header_filter)
 
     def _take_transactional(
-        self,
-        call: ProduceCall[Part],
-        partition: Partition,
-        batch: bytes,
-        header: BatchHeader,
-        part: Part,
-        leader_epoch: int | None,
+        self, partition: Partition, batch: IncomingBatch, header_filter: HeaderFilter | None
     ) -> None:
         """As `take`; the first batch of a transaction waits for the coordinator, and later ones behind it."""
+        call, header = batch.call, batch.header
         check_transactional(header, call.transactional_id, acks_all=call.acks_all)
         self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
-        outcome = self._check(batch, header, partition.replica, watch_keys(partition.replica), is_new=True)
-        if (header_filter := self._access.header_filter(call.caller, partition.replica.topic)) is not None:
-            outcome = self._filtered(outcome, header_filter, partition.replica)
-        if isinstance(outcome, CheckedBatch) and not self._joiner.must_wait(partition, header, call.transactional_id):
-            self._append_now(partition, outcome, call, part, leader_epoch)
+        rest = self._check(batch, partition.replica, is_new=True)
+        if header_filter is not None:
+            rest = self._filtered(batch, rest, header_filter, partition.replica)
+        if rest is None and not self._joiner.must_wait(partition, header, call.transactional_id):
+            self._append_now(partition, batch)
             return
 
-        async def prepare() -> CheckedBatch:
-            checked = outcome if isinstance(outcome, CheckedBatch) else await outcome()
+        async def prepare() -> None:
+            if rest is not None:
+                await rest()
             await self._joiner.join(
                 partition,
-                leader_epoch,
+                batch.leader_epoch,
                 header,
                 transactional_id=call.transactional_id,
                 is_announced=call.is_announced,
                 deadline_ms=call.deadline_ms,
             )
-            return checked
 
-        go_on = partial(self._go_on, partition, leader_epoch, call, part)
-        producer = producer_of(partition.replica, header.producer_id)
         self._checks.later(
-            producer,
+            producer_of(partition.replica, header.producer_id),
             prepare,
-            go_on,
-            size_bytes=len(batch),
+            partial(self._go_on, partition, batch),
+            size_bytes=header.size_bytes,
             user=call.caller.principal,
             waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX,
         )
         call.count += 1
 
-    def _check(
-        self, batch: bytes, header: BatchHeader, replica: Replica, keys: KeyWatch | None, *, is_new: bool
-    ) -> CheckedBatch | Prepare:
-        """Look at the records of a batch; `is_new` says that its log may have no files yet."""
+    def _check(self, batch: IncomingBatch, replica: Replica, is_new: bool) -> Prepare | None:
+        """Validate the records of a batch, or return the remaining work. If `is_new`, its log may have no files."""
         checks = self._checks
-        outcome: CheckedBatch | Prepare
-        is_busy = (checks.turns.is_full or checks.queues) and checks.is_busy(replica, header.producer_id)
+        rest: Prepare | None
+        is_busy = (checks.turns.is_full or checks.queues) and checks.is_busy(replica, batch.header.producer_id)
         if is_busy or (is_new and self._must_wait_for_files(replica)):
-            outcome = partial(self._check_later, batch, header, keys, replica)
+            rest = partial(self._check_later, batch, replica)
         else:
-            outcome = checks.begin(batch, header, keys)
-        if not isinstance(outcome, CheckedBatch):
-            # The order of sequences is judged when the batches before it are appended.
-            with contextlib.suppress(InvalidProducerEpoch, OutOfOrderSequenceNumber):
-                if replica.holds(header):
-                    # A retry of what was checked and appended before must not be refused because much waits (P9).
-                    return CheckedBatch(batch, header, times_in_header(header))
-        return outcome
+            rest = checks.begin(batch)
+        if rest is not None and _is_retry(batch, replica):
+            # A retry of what was checked and appended before must not be refused because much waits (P9).
+            batch.times, batch.keys = times_in_header(batch.header), None
+            return None
+        return rest
 
     def _must_wait_for_files(self, replica: Replica) -> bool:
         new_logs = self._new_logs
         return new_logs is not None and new_logs.is_busy and not replica.log.files.is_there
 
-    async def _check_later(
-        self, batch: bytes, header: BatchHeader, keys: KeyWatch | None, replica: Replica
-    ) -> CheckedBatch:
+    async def _check_later(self, batch: IncomingBatch, replica: Replica) -> None:
         if self._new_logs is not None and not replica.log.files.is_there:
             await asyncio.shield(self._new_logs.make(replica.log))
-        return await self._checks.check(batch, header, keys, is_brief=_is_brief(header, replica))
+        await self._checks.check(batch, is_brief=_is_brief(batch.header, replica))
 
     def _check_records(
-        self, records: NewRecords, producer: ProducerSequence, replica: Replica, *, is_small: bool
-    ) -> CheckedBatch | Prepare:
-        checks = self._checks
-        if checks.is_busy(replica, producer.producer_id) or not is_small:
-            return partial(self._pack_in_steps, records, producer, replica)
-        batch = self._pack(records, producer, replica)
-        return checks.begin(batch, self._validate(batch, replica), watch_keys(replica))
+        self, batch: IncomingBatch, records: NewRecords, producer: ProducerSequence, replica: Replica, *, is_small: bool
+    ) -> Prepare | None:
+        if self._checks.is_busy(replica, producer.producer_id) or not is_small:
+            return partial(self._pack_in_steps, batch, records, producer, replica)
+        _set_packed(batch, self._pack(records, producer, replica), replica)
+        return self._checks.begin(batch)
 
-    def _validate(self, batch: bytes, replica: Replica) -> BatchHeader:
-        return validate_batch(batch, size_bytes_max=replica.config.max_message_bytes)
-
-    def _go_on(
-        self,
-        partition: Partition,
-        leader_epoch: int | None,
-        call: ProduceCall[Part],
-        part: Part,
-        outcome: CheckedBatch | LogClusterError,
-    ) -> None:
-        """The records of a batch have been looked at; meanwhile somebody else may lead."""
+    def _go_on(self, partition: Partition, batch: IncomingBatch, refusal: LogClusterError | None) -> None:
+        """Append a batch that has waited for its validation. The leader may have changed meanwhile."""
+        call = batch.call
         try:
-            if isinstance(outcome, LogClusterError):
+            if refusal is not None:
                 # Raised here, it would hold this frame and be held by it, and the batch with them.
-                call.refuse(part, outcome)
+                call.refuse(batch, refusal)
                 return
             if self._clock.monotonic_ms() > call.deadline_ms:
                 probe("produce.checked_too_late")
                 raise RequestTimedOut("the request timed out before the broker could validate the batch")
-            self._append_now(partition, outcome, call, part, leader_epoch)
+            self._append_now(partition, batch)
         except LogClusterError as error:
-            call.refuse(part, error)
+            call.refuse(batch, error)
         except Exception:
-            call.refuse(part, UnknownServerError("unexpected error; see the broker's log for details"))
+            call.refuse(batch, UnknownServerError("unexpected error; see the broker's log for details"))
             raise
         finally:
             call.end()
 
-    def _append_now(
-        self, partition: Partition, checked: CheckedBatch, call: ProduceCall[Part], part: Part, leader_epoch: int | None
-    ) -> None:
+    def _append_now(self, partition: Partition, batch: IncomingBatch) -> None:
         """Append behind what came before it, without waiting for more."""
-        call.count += 1
-        self._appends.append_now(partition, (checked, call, part, leader_epoch))
+        if self._appends.creates_log(partition):
+            self._checks.turns.spend(NEW_LOG_COST)
+        batch.call.count += 1
+        self._appends.append_now(partition, batch)
 
     def _pack(self, records: NewRecords, producer: ProducerSequence, replica: Replica) -> bytes:
         """Make a batch of a few records.
@@ -433,18 +330,32 @@ class ProduceHandler:
             self._checks.turns.spend(cost)
         return _build(builder, producer)
 
-    async def _pack_in_steps(self, records: NewRecords, producer: ProducerSequence, replica: Replica) -> CheckedBatch:
+    async def _pack_in_steps(
+        self, batch: IncomingBatch, records: NewRecords, producer: ProducerSequence, replica: Replica
+    ) -> None:
         """As `_pack`, for many records, or large ones."""
         turns = self._checks.turns
         builder = self._builder(replica)
         await turns.next()
         await run_in_turns(fill_in_steps(builder, records, now_ms=stamp_ms(self._clock)), turns)
-        batch = await self._disk.run(partial(_build, builder, producer))
-        return await self._checks.check(batch, self._validate(batch, replica), watch_keys(replica))
+        _set_packed(batch, await self._disk.run(partial(_build, builder, producer)), replica)
+        await self._checks.check(batch)
 
     def _builder(self, replica: Replica) -> BatchBuilder:
         codec, limit = codec_for_topic(replica.config.compression_type), replica.config.max_message_bytes
         return BatchBuilder(compression=codec, size_bytes_max=BATCH_SIZE_BYTES_MAX, topic_bytes_max=limit)
+
+
+def _is_retry(batch: IncomingBatch, replica: Replica) -> bool:
+    try:
+        return replica.holds(batch.header)
+    except (InvalidProducerEpoch, OutOfOrderSequenceNumber):
+        return False  # judged when the batches before it have been appended
+
+
+def _set_packed(batch: IncomingBatch, data: bytes, replica: Replica) -> None:
+    batch.data, batch.header = data, validate_batch(data, size_bytes_max=replica.config.max_message_bytes)
+    batch.keys = watch_keys(replica)
 
 
 def _build(builder: BatchBuilder, producer: ProducerSequence) -> bytes:

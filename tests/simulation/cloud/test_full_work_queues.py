@@ -9,6 +9,7 @@ import pytest
 from support.sim.relays import Relays
 
 from logcluster.broker.queues.sessions import OpenSession
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.queues.deliveries import Settlement
 from logcluster.model.caller import Caller
 from logcluster.model.errors import QueueFull
@@ -23,11 +24,12 @@ class Scene(Relays):
     async def send(self, caller, count=1, **producer):
         """Return the type of the error, or None."""
         ended, errors = asyncio.Event(), []
-        call = self.context.produce.open(caller, lambda *told: errors.append(told[2]), ended.set, acks_all=True)
-        call.append(JOBS, build_batch([(self.context.clock.now_ms(), None, b"job", ())] * count, **producer), None)
+        call = self.context.produce.open(caller, lambda _, error: errors.append(error), ended.set, acks_all=True)
+        data = build_batch([(self.context.clock.now_ms(), None, b"job", ())] * count, **producer)
+        self.context.produce.append(call, [IncomingBatch("jobs", 0, b"", data)])
         call.end()
         await ended.wait()
-        return errors[-1] and type(errors[-1])
+        return type(errors[-1]) if errors else None
 
     async def take(self):
         (taken,) = await self.host.acquire("g", "s", count_max=100, size_bytes_max=10**6, wait_ms=5_000)

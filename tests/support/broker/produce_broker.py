@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 from typing import Any
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.produce_call import NOT_APPENDED, IncomingBatch, Position
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings
@@ -100,21 +99,16 @@ class Broker:
         )
         return partition
 
-    async def produce(self, *batches: tuple[str, bytes]) -> list[tuple[Produced | None, LogClusterError | None]]:
+    async def produce(self, *batches: tuple[str, bytes]) -> list[tuple[Position | None, LogClusterError | None]]:
         """What is reported of each batch."""
-        reports: dict[int, tuple[Produced | None, LogClusterError | None]] = {}
-
-        def report(index: int, produced: Produced | None, error: LogClusterError | None) -> None:
-            reports[index] = produced, error
-
+        errors: dict[IncomingBatch, LogClusterError] = {}
         ended = asyncio.Event()
-        call = self.handler.open(NOBODY, report, ended.set, acks_all=False)
-        for index, (topic, sent) in enumerate(batches):
-            item: Any = SimpleNamespace(topic=topic, partition=0, topic_id=b"")
-            call.append(item, sent, index)
+        incoming = [IncomingBatch(topic, 0, b"", data) for topic, data in batches]
+        call = self.handler.open(NOBODY, errors.__setitem__, ended.set, acks_all=False)
+        self.handler.append(call, incoming)
         call.end()
         await ended.wait()
-        return [reports[index] for index in range(len(batches))]
+        return [(None if one.position is NOT_APPENDED else one.position, errors.get(one)) for one in incoming]
 
     def stored(self, topic: str) -> bytes:
         log = self.partitions[topic].log

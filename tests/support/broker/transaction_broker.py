@@ -14,11 +14,11 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.append_batcher import Produced
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.produce_call import IncomingBatch, Position
 from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.client.fetching.chunk import Chunk
@@ -234,13 +234,13 @@ class Broker:
 
     async def send_announced(
         self, value: bytes, producer: tuple[int, int, int]
-    ) -> tuple[Produced | None, LogClusterError | None]:
+    ) -> tuple[Position, LogClusterError | None]:
         """Send a batch as Kafka's older clients do, which have told the coordinator of the partition before."""
-        found: list[tuple[Produced | None, LogClusterError | None]] = []
+        errors: dict[IncomingBatch, LogClusterError] = {}
         ended = asyncio.Event()
         call = self.produce_handler.open(
             NOBODY,
-            lambda _, produced, error: found.append((produced, error)),
+            errors.__setitem__,
             ended.set,
             acks_all=True,
             transactional_id="t1",
@@ -254,13 +254,14 @@ class Broker:
             base_sequence=base_sequence,
             is_transactional=True,
         )
-        call.append(pb.PartitionProduce(topic="orders", partition=0), batch, None)
+        incoming = IncomingBatch("orders", 0, b"", batch)
+        self.produce_handler.append(call, [incoming])
         call.end()
         while not ended.is_set():
             await asyncio.sleep(0)
             if self.is_replicated:
                 self.replicate()
-        return found[-1]
+        return incoming.position, errors.get(incoming)
 
     async def fetch(
         self,

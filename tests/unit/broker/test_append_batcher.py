@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from types import SimpleNamespace
+import weakref
 from typing import Any
 
 import pytest
@@ -13,16 +13,19 @@ from support.broker.produce_broker import NOW_MS, Broker, batch
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.append_batcher import TOGETHER_SIZE_BYTES_MAX
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import (
     LogClusterError,
     NotEnoughReplicas,
     OutOfOrderSequenceNumber,
     StorageFailure,
+    TopicAuthorizationFailed,
     UnknownServerError,
 )
 from logcluster.record.builder import build_batch
 from logcluster.runtime.disk import InlineDisk
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.sim.disk import SimulatedFile
 
 ASYNC = {"flush.mode": "async"}
@@ -60,21 +63,17 @@ def appends(monkeypatch: pytest.MonkeyPatch) -> Appends:
 
 async def produce_together(broker: Broker, *batches: bytes, acks_all: list[bool] | None = None) -> list[Outcome]:
     """Each batch in a request of its own, all in one turn."""
-    outcomes: dict[int, Outcome] = {}
+    errors: dict[IncomingBatch, LogClusterError] = {}
     unanswered = asyncio.Semaphore(0)
-
-    def report(number: int, produced: Any, error: LogClusterError | None) -> None:
-        outcomes[number] = produced.base_offset if error is None else type(error)
-
-    for number, sent in enumerate(batches):
+    incoming = [IncomingBatch("orders", 0, b"", data) for data in batches]
+    for number, sent in enumerate(incoming):
         wants_all = True if acks_all is None else acks_all[number]
-        call = broker.handler.open(NOBODY, report, unanswered.release, acks_all=wants_all)
-        item: Any = SimpleNamespace(topic="orders", partition=0, topic_id=b"")
-        call.append(item, sent, number)
+        call = broker.handler.open(NOBODY, errors.__setitem__, unanswered.release, acks_all=wants_all)
+        broker.handler.append(call, [sent])
         call.end()
     for _ in batches:
         await asyncio.wait_for(unanswered.acquire(), 5)
-    return [outcomes[number] for number in range(len(batches))]
+    return [type(errors[one]) if one in errors else one.position[0] for one in incoming]
 
 
 def sequence(first: int, *, count: int = 1, epoch: int = 0, producer_id: int = 7) -> bytes:
@@ -88,29 +87,49 @@ async def test_batches_of_one_turn_are_written_at_once(appends: Appends) -> None
     assert appends.sizes == [3, 1]
 
 
-async def test_followers_are_sent_all_of_them_in_the_same_turn() -> None:
-    """Once: when the last partition has its batches."""
+async def test_all_of_them_are_appended_before_the_turn_sends_anything() -> None:
     written: list[int] = []
-    broker = Broker(orders=ASYNC, others=ASYNC)
-    broker.handler = ProduceHandler(
-        broker,
-        clock=broker.clock,
-        disk=InlineDisk(),
-        end_turn=lambda: written.append(sum(one.log.log_end_offset for one in broker.partitions.values())),
-        access=Access(),
-    )
-    unanswered = asyncio.Semaphore(0)
+    broker, turn_end = Broker(orders=ASYNC, others=ASYNC), TurnEnd()
+    handler = ProduceHandler(broker, clock=broker.clock, disk=InlineDisk(), turn_end=turn_end, access=Access())
+    turn_end.add(lambda: written.append(sum(one.log.log_end_offset for one in broker.partitions.values())))
     for topic in ("orders", "others", "orders"):
-        call = broker.handler.open(NOBODY, lambda *_: None, unanswered.release, acks_all=True)
-        item: Any = SimpleNamespace(topic=topic, partition=0, topic_id=b"")
-        call.append(item, batch(NOW_MS), None)
+        call = handler.open(NOBODY, lambda *_: None, lambda: None, acks_all=True)
+        handler.append(call, [IncomingBatch(topic, 0, b"", batch(NOW_MS))])
         call.end()
-    for _ in range(3):
-        await asyncio.wait_for(unanswered.acquire(), 5)
+    await asyncio.sleep(0)
     assert written == [3]
 
 
-async def test_so_are_those_of_one_producer(appends: Appends) -> None:
+async def test_a_permission_covers_neither_another_topic_nor_a_later_part_of_the_request(monkeypatch) -> None:
+    def check(_access, _caller, _operation, topic):
+        if topic not in allowed:
+            raise TopicAuthorizationFailed
+
+    def append(*topics):
+        broker.handler.append(call, [IncomingBatch(topic, 0, b"", batch(NOW_MS)) for topic in topics])
+
+    monkeypatch.setattr(Access, "check", check)
+    broker, allowed, refused = Broker(orders=ASYNC, others=ASYNC), {"orders"}, []
+    call = broker.handler.open(NOBODY, lambda one, _: refused.append(one.topic), lambda: None, acks_all=True)
+    append("orders", "others", "others", "orders")
+    allowed.clear()
+    append("orders")
+    assert refused == ["others", "others", "orders"]
+
+
+async def test_the_batches_of_a_finished_request_hold_neither_their_data_nor_the_response() -> None:
+    handler, ended = Broker(orders=ASYNC).handler, asyncio.Event()
+    incoming = [IncomingBatch("orders", 0, b"", data) for data in (batch(NOW_MS), b"invalid")]
+    call = handler.open(NOBODY, lambda *_: None, ended.set, acks_all=True)
+    handler.append(call, incoming)
+    call.end()
+    await ended.wait()
+    response = weakref.ref(ended)
+    del ended
+    assert (response(), [one.data for one in incoming]) == (None, [b"", b""])
+
+
+async def test_batches_of_one_producer_are_written_at_once(appends: Appends) -> None:
     broker = Broker(orders=ASYNC)
     sent = [sequence(0, count=2), sequence(2), sequence(0, producer_id=8), sequence(3)]
     assert await produce_together(broker, *sent) == [0, 2, 3, 4]

@@ -22,11 +22,10 @@ PRODUCER = 7, 0
 
 async def send(broker: Broker, value: bytes, sequence: int) -> int | type[LogClusterError]:
     """The offset of a batch, or why there is none."""
-    produced, error = await broker.send_announced(value, (*PRODUCER, sequence))
+    position, error = await broker.send_announced(value, (*PRODUCER, sequence))
     if error is not None:
         return type(error)
-    assert produced is not None
-    return produced.base_offset
+    return position[0]
 
 
 async def test_sequences_go_on_and_every_transaction_is_asked_about_once() -> None:

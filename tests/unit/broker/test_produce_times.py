@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from support.broker.produce_broker import NOW_MS, Broker, batch
 
-from logcluster.broker.requests.append_batcher import Produced
 from logcluster.model.errors import InvalidTimestamp
 from logcluster.record.batch import decode_records, read_header
 from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
@@ -20,7 +19,7 @@ async def test_late_time_harms_its_own_batch_only() -> None:
     assert refused[0] is None
     assert isinstance(refused[1], InvalidTimestamp)
     assert "microseconds" in refused[1].message
-    assert accepted == (Produced(0, -1, 0), None)
+    assert accepted == ((0, -1, 0), None)
     assert [partition.log.log_end_offset for partition in broker.partitions.values()] == [0, 1]
 
 
@@ -50,7 +49,7 @@ async def test_retry_of_a_written_batch_is_answered_although_it_is_too_old_by_no
     await broker.produce(("orders", sent))
     broker.wall_ms += 5_001
     (retried,) = await broker.produce(("orders", sent))
-    assert retried == (Produced(0, -1, 0), None)
+    assert retried == ((0, -1, 0), None)
     late = batch(NOW_MS, producer_id=5, producer_epoch=0, base_sequence=1)
     ((_, error),) = await broker.produce(("orders", late))
     assert isinstance(error, InvalidTimestamp)
@@ -68,3 +67,10 @@ async def test_largest_timestamp_is_that_of_the_records_whatever_the_header_says
     assert read_header(stored).max_timestamp_ms == NOW_MS + 2
     assert [record.timestamp for record in decode_records(stored)] == [NOW_MS, NOW_MS + 1, NOW_MS + 2]
     assert broker.partitions["orders"].log.newest_timestamp() == (2, NOW_MS + 2)
+
+
+async def test_each_topic_of_a_round_has_its_own_limits() -> None:
+    broker = Broker(lax={}, strict={"message.timestamp.before.max.ms": "5000"})
+    old = batch(NOW_MS - HOUR_MS)
+    accepted, refused = await broker.produce(("lax", old), ("strict", old))
+    assert (accepted[1], type(refused[1])) == (None, InvalidTimestamp)

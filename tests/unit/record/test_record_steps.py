@@ -154,3 +154,23 @@ def test_records_without_a_key_are_noticed_step_by_step(missing: int | None, is_
     costs = list(check_in_steps(BatchRecords(data, validate_batch(data, size_bytes_max=8 * MIB)), keys))
     assert keys.has_keyless is (missing is not None)
     assert max(costs) <= 2 * STEP_COST_MAX
+
+
+@pytest.mark.parametrize("codec", Compression)
+@pytest.mark.parametrize(
+    ("count", "size_bytes", "headers"), [(200, 9, []), (200, 400, [("h", b"")]), (1, 70_000, [("h", b"")])]
+)
+def test_a_view_of_a_request_is_read_like_a_copy(codec, count, size_bytes, headers) -> None:
+    data = build_batch(
+        [(1_000 + index // 9, b"marker", bytes(size_bytes), headers) for index in range(count)], compression=codec
+    )
+    view = memoryview(bytearray(b"head" + data + b"tail"))[4:-4]
+    copied, viewed = BatchRecords(data, read_header(data)), BatchRecords(view, read_header(data), origin=4)
+    assert (list(check_in_steps(viewed)), viewed.times) == (list(check_in_steps(copied)), copied.times)
+    assert viewed.contains_any([b"marker"])
+
+
+def test_a_run_takes_no_records_from_behind_its_batch() -> None:
+    data = build_batch([(1_000, None, b"value", [])] * 64)
+    assert BatchRecords(memoryview(data), read_header(data), origin=0).check_run(0, None) == 64
+    assert BatchRecords(memoryview(data)[:-1], read_header(data), origin=0).check_run(0, None) == 0

@@ -1,4 +1,4 @@
-"""Encoding that Produce and Fetch share: partitions grouped by topic, and current leader hints (KIP-951)."""
+"""Parts of Fetch and Produce messages: partitions grouped by topic, and current leader hints (KIP-951)."""
 
 from __future__ import annotations
 
@@ -70,10 +70,15 @@ def read_partitions(
             reader.end_of_part()  # at last, of the topic
             count += 1
             if not count % PARTS_PER_STEP:
-                if count > 2 * PARTITIONS_PER_REQUEST_MAX:
-                    raise ValueError(f"the request has more than {PARTITIONS_PER_REQUEST_MAX:,} partitions")
+                check_part_count(count)
                 yield STEP_COST
     return partitions
+
+
+def check_part_count(count: int) -> None:
+    """Raise `ValueError` if a request has more topics and partitions together than any client has reason to name."""
+    if count > 2 * PARTITIONS_PER_REQUEST_MAX:
+        raise ValueError(f"the request has more than {PARTITIONS_PER_REQUEST_MAX:,} partitions")
 
 
 def write_partitions(

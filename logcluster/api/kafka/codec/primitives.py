@@ -162,4 +162,6 @@ def text(value: str | None, *, is_flexible: bool) -> bytes:
 
 def size(length: int, *, is_flexible: bool) -> bytes:
     """The length of an array, or of records, as it is written; -1: null."""
-    return unsigned(length + 1) if is_flexible else INT32.pack(length)
+    if not is_flexible:
+        return INT32.pack(length)
+    return _SMALL[length + 1] if length < 0x7F else unsigned(length + 1)

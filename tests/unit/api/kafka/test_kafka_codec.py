@@ -73,16 +73,54 @@ def test_produce_requests_are_read_as_clients_write_them(
         ],
     )
     read = run_all(produce.read_produce(request(produce.PRODUCE, version, message), names_of(topics).get))
-    assert read == (
-        transactional_id or "",
-        acks,
-        timeout_ms,
-        [
-            (name, index, data, topic_id if has_ids else b"")
-            for name, topic_id, parts in topics
-            for index, data in parts
-        ],
-    )
+    assert (read.transactional_id, read.acks, read.timeout_ms) == (transactional_id or "", acks, timeout_ms)
+    assert [(one.topic, one.partition, one.data, one.topic_id) for one in read.batches] == [
+        (name, index, data or b"", topic_id if has_ids else b"")
+        for name, topic_id, parts in topics
+        for index, data in parts
+    ]
+
+
+def produce_request(version: int, topics: list[Any]) -> Request:
+    """Takes the name of each topic, and the index and records of its partitions."""
+    topic_class = PRODUCER.ProduceRequest.TopicProduceData
+    topic_data = [
+        topic_class(
+            partition_data=[topic_class.PartitionProduceData(index=index, records=data) for index, data in parts],
+            **({"topic_id": id_of(name)} if version >= 13 else {"name": name}),
+        )
+        for name, parts in topics
+    ]
+    return request(produce.PRODUCE, version, PRODUCER.ProduceRequest(acks=1, timeout_ms=1, topic_data=topic_data))
+
+
+def id_of(name: str) -> UUID:
+    return UUID(bytes=name.encode().ljust(16, b"_")[:16])
+
+
+@pytest.mark.parametrize("version", [8, 9])
+@pytest.mark.parametrize("size_bytes", [126, 127, 16_382, 16_383, 70_000])
+def test_records_are_read_whole_or_not_at_all(version: int, size_bytes: int) -> None:
+    data = b"<" + bytes(size_bytes - 2) + b">"
+    sent = produce_request(version, [("t", [(0, data), (1, data)])])
+    batches = run_all(produce.read_produce(sent, {}.get)).batches
+    assert [one.data for one in batches] == [data, data]
+    if size_bytes == 70_000:
+        assert batches[1].data.obj is sent.frame
+        assert batches[1].origin == sent.frame.rindex(data)
+    with pytest.raises(FrameError):
+        run_all(produce.read_produce(sent._replace(frame=sent.frame[:-4]), {}.get))
+
+
+@pytest.mark.parametrize(("topic_count", "partition_count"), [(1, 600), (600, 0), (300, 1), (2, 255), (2, 256)])
+def test_long_produce_requests_are_read_in_steps_up_to_a_limit(topic_count, partition_count, monkeypatch) -> None:
+    sent = produce_request(9, [("t", [(index, b"x") for index in range(partition_count)])] * topic_count)
+    assert len(list(produce.read_produce(sent, {}.get))) == 2
+    batches = run_all(produce.read_produce(sent, {}.get)).batches
+    assert [one.partition for one in batches] == list(range(partition_count)) * topic_count
+    monkeypatch.setattr("logcluster.api.kafka.codec.partitions.PARTITIONS_PER_REQUEST_MAX", 200)
+    with pytest.raises(FrameError, match="more than 200"):
+        run_all(produce.read_produce(sent, {}.get))
 
 
 acks_of_partitions = st.lists(st.tuples(NAMES, INT32, st.integers(-1, 130), INT64, COUNTS, st.booleans()), max_size=6)
@@ -90,26 +128,27 @@ acks_of_partitions = st.lists(st.tuples(NAMES, INT32, st.integers(-1, 130), INT6
 
 @given(st.integers(3, produce.PRODUCE.version_max), acks_of_partitions)
 def test_produce_answers_are_written_as_clients_read_them(version: int, wanted: list[Any]) -> None:
-    acks = []
-    for topic, partition, error_code, offset, start, has_leader in wanted:
-        ack = produce.PartitionAck(topic, partition, topic.encode().ljust(16, b"_")[:16] if version >= 13 else b"")
-        ack.error_code, ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = error_code, offset, 5, start
-        ack.message = topic if error_code else None
-        ack.leader = Leader(3, 8) if has_leader else None
-        acks.append(ack)
-    answer = PRODUCER.ProduceResponse.decode(run_all(produce.write_produced(acks, version, ENDPOINTS)), version=version)
+    asked = run_all(
+        produce.read_produce(produce_request(version, [(one[0], [(one[1], b"")]) for one in wanted]), {}.get)
+    )
     by_topic: dict[Any, list[Any]] = {}
-    for ack in acks:
-        by_topic.setdefault(UUID(bytes=ack.topic_id) if version >= 13 else ack.topic, []).append(ack)
+    for batch, (topic, _, error_code, offset, start, has_leader) in zip(asked.batches, wanted, strict=True):
+        batch.position = offset, 5, start
+        batch.part = produce.Failure(error_code, topic, Leader(3, 8) if has_leader else None) if error_code else None
+        by_topic.setdefault(id_of(topic) if version >= 13 else topic, []).append(batch)
+    written = run_all(produce.write_produced(asked.topics, version, ENDPOINTS))
+    answer = PRODUCER.ProduceResponse.decode(written, version=version)
     assert [topic.topic_id if version >= 13 else topic.name for topic in answer.responses] == list(by_topic)
     for topic, expected in zip(answer.responses, by_topic.values(), strict=True):
-        for part, ack in zip(topic.partition_responses, expected, strict=True):
-            assert (part.index, part.error_code, part.base_offset) == (ack.partition, ack.error_code, ack.base_offset)
-            assert part.log_append_time_ms == 5
-            assert part.log_start_offset == (ack.log_start_offset if version >= 5 else -1)
-            assert part.error_message == (ack.message if version >= 8 else None)
+        for part, batch in zip(topic.partition_responses, expected, strict=True):
+            failure = batch.part or produce.Failure(0, None)
+            offset, time_ms, start = (-1, -1, -1) if batch.part else batch.position
+            assert (part.index, part.error_code, part.base_offset) == (batch.partition, failure.error_code, offset)
+            assert part.log_append_time_ms == time_ms
+            assert part.log_start_offset == (start if version >= 5 else -1)
+            assert part.error_message == (failure.message if version >= 8 else None)
             leader = part.current_leader
-            assert (leader and (leader.leader_id, leader.leader_epoch)) == (ack.leader if version >= 10 else None)
+            assert (leader and (leader.leader_id, leader.leader_epoch)) == (failure.leader if version >= 10 else None)
     named = [(node.node_id, node.host, node.port, node.rack) for node in answer.node_endpoints or ()]
     assert named == (ENDPOINTS if version >= 10 else [])
 

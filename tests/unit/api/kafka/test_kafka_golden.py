@@ -61,7 +61,7 @@ async def test_records_are_found_where_the_library_finds_them(pair: dict[str, An
     known = await api.read(request)
     if pair["api"] == "Produce":
         produce = run_all(read_produce(request._replace(api=PRODUCE), lambda topic_id: "by id"))
-        assert [one.records for one in produce.partitions] == [
+        assert [one.data for one in produce.batches] == [
             part.records for topic in known.topic_data for part in topic.partition_data
         ]
     else:

@@ -2,6 +2,7 @@
 
 from logcluster.api.kafka import sequence_gaps
 from logcluster.api.kafka.sequence_gaps import SequenceGaps
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.model.errors import MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber
 from logcluster.record.builder import build_batch
 
@@ -26,7 +27,8 @@ def test_the_oldest_refusal_is_forgotten(monkeypatch) -> None:
 def test_a_batch_continues_only_its_predecessor_among_the_latest_partitions(monkeypatch):
     def continues(sequence, partition="a", epoch=0):
         batch = build_batch([(0, None, b"v", ())] * 2, producer_id=7, producer_epoch=epoch, base_sequence=sequence)
-        return gaps.note_batch(partition, batch)[1] is not None
+        gaps.note_batches([incoming := IncomingBatch(partition, 0, b"", batch)])
+        return incoming.previous is not None
 
     monkeypatch.setattr(sequence_gaps, "PARTITIONS_MAX", 2)
     gaps = SequenceGaps()
@@ -34,4 +36,5 @@ def test_a_batch_continues_only_its_predecessor_among_the_latest_partitions(monk
     assert not continues(4, partition="b")
     assert not continues(4, epoch=1)
     assert not continues(4), "it is forgotten"
-    assert gaps.note_batch("a", b"short") == (None, None)
+    gaps.note_batches([short := IncomingBatch("a", 0, b"", b"short")])
+    assert short.attempt is None
