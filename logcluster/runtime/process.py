@@ -121,7 +121,8 @@ def event_loop_factory(kind: str) -> Callable[[], asyncio.AbstractEventLoop]:
             "node.event_loop is uvloop, which is not installed",
             hint="pip install 'logcluster[uvloop]', or set node.event_loop to auto or asyncio",
         ) from error
-    if kind == "auto" and tuple(map(int, uvloop.__version__.split(".")[:2])) < UVLOOP_VERSION_MIN:
+    version: str = getattr(uvloop, "__version__", "0")
+    if kind == "auto" and tuple(map(int, version.split(".")[:2])) < UVLOOP_VERSION_MIN:
         return new_event_loop
     return uvloop.new_event_loop
 
