@@ -13,10 +13,16 @@ from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.tls import ClientTls
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.threads import is_gevent_patched
+from logcluster.runtime.turn_end import TurnEnd
 
 
 def real_sources(
-    *, clock: Clock, connect_timeout_ms: int, tls: Tls | None, identity: Credentials | None
+    *,
+    clock: Clock,
+    connect_timeout_ms: int,
+    tls: Tls | None,
+    identity: Credentials | None,
+    turn_end: TurnEnd | None = None,
 ) -> dict[Carrier, ChannelSource]:
     """Make them; they connect at their first calls.
 
@@ -25,7 +31,7 @@ def real_sources(
         identity: with what each connection proves who this is; None: it does not.
     """
     files = None if tls is None else ClientTls(tls)
-    introduced = LaneOptions(client_id=program_name())
+    introduced = LaneOptions(client_id=program_name(), turn_end=turn_end)
     return {
         "lane": ChannelPool(
             clock=clock,

@@ -71,6 +71,7 @@ from logcluster.runtime.background_loop import ThreadedLoop
 from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 RACK_VARIABLE = "LOGCLUSTER_RACK"
@@ -264,16 +265,13 @@ class Client:
         clock = self._clock
         # Drawn here and not before: processes forked from one that made the client must not draw the same.
         generator = self._generator or SystemEntropy().stream("client")
+        cache, policy, turn_end = MetadataCache(), RetryPolicy(), TurnEnd()
+        timeout_ms = self._options.connect_timeout_ms
         sources = self._sources
         if sources is None:
             sources = real_sources(
-                clock=clock,
-                connect_timeout_ms=self._options.connect_timeout_ms,
-                tls=self._tls,
-                identity=self._identity,
+                clock=clock, connect_timeout_ms=timeout_ms, tls=self._tls, identity=self._identity, turn_end=turn_end
             )
-        cache = MetadataCache()
-        policy = RetryPolicy()
         connections = Connections(
             self._bootstrap,
             transport=self._transport,
@@ -282,7 +280,7 @@ class Client:
             clock=clock,
             generator=generator,
             policy=policy,
-            connect_timeout_ms=self._options.connect_timeout_ms,
+            connect_timeout_ms=timeout_ms,
             # Who brings channels of their own has no sockets to ask.
             diagnose=partial(diagnose, tls=self._tls) if self._sources is None else None,
         )
@@ -306,6 +304,7 @@ class Client:
             generator=generator,
             policy=policy,
             options=self._options,
+            turn_end=turn_end,
             standby=self._standby,
             producers=OpenProducers(connections.origin, watches_exit=self._sources is None),
         )

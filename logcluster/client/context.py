@@ -15,6 +15,7 @@ from logcluster.client.origin import Origin
 from logcluster.client.retry import RetryPolicy
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.turn_end import TurnEnd
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +57,8 @@ class Context:
     policy: RetryPolicy
     options: ClientOptions
     producers: OpenProducers
+    turn_end: TurnEnd
+    """Shared with the lane connections, so that a request is built and written in one turn of the event loop."""
     standby: Standby | None = None
     """None: a loop that stands still ends memberships."""
 

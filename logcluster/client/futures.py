@@ -58,7 +58,7 @@ class RecordFuture:
             LogClusterError: The record failed. If `definite` is false, it may have been written.
             asyncio.InvalidStateError: The result is not available yet.
         """
-        batch = self._leaf()
+        batch = self._leaf() if self._batch.parts else self._batch
         if not batch.is_done:
             raise _no_outcome()
         if batch.error is not None:
@@ -108,7 +108,7 @@ class RecordFuture:
         self._batch.waiters.append(waiter)
 
     def __await__(self) -> Generator[Any, None, RecordAck]:
-        while not (batch := self._leaf()).is_done:
+        while not (batch := self._leaf() if self._batch.parts else self._batch).is_done:
             loop = asyncio.get_running_loop()
             if batch.origin is not None and batch.origin.loop is not loop:
                 batch.origin.check()

@@ -182,11 +182,13 @@ class Answer:
 
 
 class _Topic:
-    __slots__ = ("_facts", "_news", "leaders", "partition_count", "producer_defaults", "topic_id")
+    __slots__ = ("_facts", "_news", "leaders", "led", "partition_count", "producer_defaults", "topic_id")
 
     def __init__(self, topic_id: bytes) -> None:
         self.topic_id = topic_id
         self.leaders: dict[int, Leader] = {}
+        self.led: list[int] | None = None
+        """The result of `led_partitions`; None after `leaders` has changed."""
         self.partition_count = 0
         self.producer_defaults = ProducerDefaults()
         self._news: TopicNews | None = None
@@ -196,7 +198,7 @@ class _Topic:
         self._news, self._facts = news, None
         self.partition_count = len(news.leaders)
         self.producer_defaults = news.producer_defaults
-        leaders = self.leaders
+        leaders, self.led = self.leaders, None
         for partition, leader in news.leaders:
             known = leaders.get(partition)
             if known is None or leader.leader_epoch >= known.leader_epoch:
@@ -282,6 +284,7 @@ class MetadataCache:
             probe("client.metadata.older_hint_ignored")
             return False
         topic.leaders[partition] = Leader(leader_id, leader_epoch)
+        topic.led = None
         return True
 
     def broker_epoch(self, broker_id: int) -> int:
@@ -351,7 +354,9 @@ class MetadataCache:
         topic = self._topics.get(name)
         if topic is None:
             return ()
-        return [partition for partition, leader in sorted(topic.leaders.items()) if leader.broker_id is not None]
+        if topic.led is None:
+            topic.led = sorted(partition for partition, leader in topic.leaders.items() if leader.broker_id is not None)
+        return topic.led
 
     def forget_topic(self, name: str, topic_id: bytes) -> None:
         """The topic with this id was deleted, and will not be known again; its name may have gone to another one."""

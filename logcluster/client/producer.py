@@ -50,6 +50,7 @@ from logcluster.model.errors import (
 )
 from logcluster.record.expiry import expiry_header
 from logcluster.record.priority import priority_header
+from logcluster.record.values import Values
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
@@ -555,6 +556,7 @@ class Producer(Generic[Value, Key]):
         if not self._is_known(topic):
             return self._hold_chunk(topic, chunk, begin, partition, headers, sent)
         are_values = not headers and set(map(type, chunk)) == {bytes}
+        values = Values(cast("list[bytes]", chunk)) if are_values else None
         accumulator = self._accumulator
         position = begin
         try:
@@ -563,8 +565,8 @@ class Producer(Generic[Value, Key]):
                 future = self._take(topic, value, key, headers, partition, timestamp_ms)
                 position += 1
                 batch, count = future._batch, 1
-                if are_values and position < len(chunk):
-                    count += extend(accumulator, batch, timestamp_ms, cast("list[bytes]", chunk[position:]))
+                if values is not None and position < len(chunk):
+                    count += extend(accumulator, batch, timestamp_ms, values, position)
                     position += count - 1
                 sent.add(batch, future._index, count, timestamp_ms)
                 if not are_values:
@@ -611,8 +613,9 @@ class Producer(Generic[Value, Key]):
         batch.origin = origin
         try:
             batch.append(timestamp_ms, key, value, headers)
-        finally:
+        except BaseException:
             queue.discard_if_empty(batch)
+            raise
         if timestamp_ms > PLAUSIBLE_TIMESTAMP_MS_MAX:
             queue.close_batch()  # see `_unusual_timestamp`
         assert self._sender is not None
@@ -724,4 +727,5 @@ class Producer(Generic[Value, Key]):
         self._scheduler.fail(error)
         self._once.fail(error)
         for queue in self._accumulator.queues:
-            queue.abandon(error)
+            if not queue.is_idle:
+                queue.abandon(error)

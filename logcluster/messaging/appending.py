@@ -23,7 +23,7 @@ from logcluster.model.errors import LogClusterError, RequestTimedOut, UnknownTop
 from logcluster.model.ids import Endpoint
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.record.builder import BatchBuilder
-from logcluster.record.compression import Compression, codec_for_topic
+from logcluster.record.compression import Buffer, Compression, codec_for_topic
 from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
@@ -123,7 +123,7 @@ class Appender:
             else:
                 self._stored(batch, ack.base_offset)
 
-    async def _encode(self, batch: Batch) -> Sequence[bytes]:
+    async def _encode(self, batch: Batch) -> Sequence[Buffer]:
         await self._backend.turns.begin(_BATCH_COST + RECORD_COST * len(batch.records))
         builder, writer = BatchBuilder(compression=self._codec, size_bytes_max=BATCH_SIZE_BYTES_MAX), self._writer
         builder.fill(batch.records)

@@ -31,6 +31,7 @@ from logcluster.model.limits import (
 )
 from logcluster.model.steps import STEP_COST_MAX, Steps
 from logcluster.record.builder import Headers, Record
+from logcluster.record.compression import Buffer
 from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord
 
@@ -53,7 +54,7 @@ class Batch:
     """The positions of the records in the call."""
     records: list[Record] = field(default_factory=list)
     """Empty once they are `encoded`, and for delayed records."""
-    encoded: Sequence[bytes] = ()
+    encoded: Sequence[Buffer] = ()
     base_offset: int = -1
     is_stored: bool = False
     error: LogClusterError | None = None

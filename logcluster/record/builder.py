@@ -9,9 +9,7 @@ enlarge are sent as they are); a failed `append` changes nothing.
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterable, Sequence
-from itertools import accumulate
 from typing import Final
 
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
@@ -26,7 +24,7 @@ from logcluster.model.limits import (
 )
 from logcluster.record.compression import PORTABLE_CODEC, Buffer, Compression, compress, compress_whole
 from logcluster.record.header import HEADER_SIZE_BYTES, MAGIC, TRANSACTIONAL_FLAG, seal_parts
-from logcluster.record.values import encode_values, record_overhead
+from logcluster.record.values import Values, encode_values, record_overhead
 
 Headers = Sequence[tuple[str, bytes | None]]
 Record = tuple[int, bytes | None, bytes | None, Headers]
@@ -35,6 +33,7 @@ Record = tuple[int, bytes | None, bytes | None, Headers]
 NO_TOPIC_LIMIT: Final = 2**31
 _NO_HEADERS: Final[list[tuple[str, bytes | None]]] = []
 _EMPTY_RECORD_SIZE_BYTES: Final = 7
+_PLAIN: Final = Compression.NONE  # looking up an enum member is slow
 
 
 class BatchBuilder:
@@ -94,7 +93,7 @@ class BatchBuilder:
         start = HEADER_SIZE_BYTES + (_EMPTY_RECORD_SIZE_BYTES if count else 0)
         # It refuses a record that would make the batch as large as its bound.
         bound = self.size_bytes_max - self._parts_size_bytes + start + 1
-        run = DefaultRecordBatchBuilder(MAGIC, Compression.NONE, 0, -1, -1, -1, bound)
+        run = DefaultRecordBatchBuilder(MAGIC, _PLAIN, 0, -1, -1, -1, bound)
         if count:
             # Its timestamps count from the first record that it sees.
             run.append(0, self._base_timestamp_ms, None, None, _NO_HEADERS)
@@ -171,7 +170,7 @@ class BatchBuilder:
         size_bytes = HEADER_SIZE_BYTES + self._size_in_bytes(0, timestamp_ms, key, value, headers)
         if size_bytes > BATCH_SIZE_BYTES_MAX:
             if self._is_copy and size_bytes - HEADER_SIZE_BYTES <= DECOMPRESSED_BATCH_SIZE_BYTES_MAX:
-                alone = DefaultRecordBatchBuilder(MAGIC, Compression.NONE, 0, -1, -1, -1, size_bytes)
+                alone = DefaultRecordBatchBuilder(MAGIC, _PLAIN, 0, -1, -1, -1, size_bytes)
                 alone.append(0, timestamp_ms, key, value, headers)
                 compressed = compress_whole(memoryview(alone.build())[HEADER_SIZE_BYTES:])
                 if HEADER_SIZE_BYTES + len(compressed) <= BATCH_SIZE_BYTES_MAX:
@@ -183,29 +182,22 @@ class BatchBuilder:
                 size_bytes_max=BATCH_SIZE_BYTES_MAX,
             )
 
-    def extend(self, timestamp_ms: int, values: list[bytes], sizes: list[int]) -> int:
-        """Add records that are nothing but values behind a first one, as many as surely fit; returns how many.
+    def extend(self, timestamp_ms: int, values: Values, begin: int, end: int) -> int:
+        """Add a range of values behind a first record, as many as surely fit; returns how many.
 
         A few more may fit one by one. When it returns 0, `append` knows why.
-
-        Args:
-            values: nothing but `bytes`, which are kept until the batch is finished.
-            sizes: of each.
         """
         first = self.record_count
         delta_ms = timestamp_ms - self._base_timestamp_ms
-        if not first or not values or delta_ms < 0:
+        if not first or delta_ms < 0:
             return 0
-        count = min(len(values), RECORDS_PER_BATCH_MAX - first)
-        overhead = record_overhead(max(sizes), last_offset=first + count, timestamp_delta_ms=delta_ms)
-        room_bytes = self.size_bytes_max - self.size_bytes
-        if count < len(values) or sum(sizes) + overhead * count > room_bytes:
-            count = bisect_right(list(accumulate(size + overhead for size in sizes[:count])), room_bytes)
-            if not count:
-                return 0
-            values, sizes = values[:count], sizes[:count]
+        count = min(end - begin, RECORDS_PER_BATCH_MAX - first)
+        overhead = record_overhead(values.size_bytes_max, last_offset=first + count, timestamp_delta_ms=delta_ms)
+        count = values.fitting_end(begin, begin + count, overhead, self.size_bytes_max - self.size_bytes) - begin
+        if not count:
+            return 0
         self._end_run()
-        parts = encode_values(values, sizes, first_offset=first, timestamp_delta_ms=delta_ms)
+        parts = encode_values(values, begin, begin + count, first_offset=first, timestamp_delta_ms=delta_ms)
         self._parts += parts
         self._parts_size_bytes += sum(map(len, parts))
         self._max_timestamp_ms = max(self._max_timestamp_ms, timestamp_ms)
@@ -236,24 +228,24 @@ class BatchBuilder:
 
     def build_parts(
         self, *, producer_id: int, producer_epoch: int, base_sequence: int, is_transactional: bool
-    ) -> tuple[bytes, bytes]:
-        """As `build`, in two parts, for whoever copies them elsewhere."""
+    ) -> Sequence[Buffer]:
+        """As `build`, in parts, for a caller that copies them. Nothing can be appended while it holds them."""
         count = self.record_count
         if count == 0:
             raise InvariantViolation("a batch must contain at least one record")
         attributes = TRANSACTIONAL_FLAG if is_transactional else 0
-        times = (self._base_timestamp_ms, self._max_timestamp_ms)
-        producer = (producer_id, producer_epoch, base_sequence)
-        with memoryview(self._run or b"") as run, run[self._run_start :] as rest:
-            records: tuple[Buffer, ...] = (*self._parts, rest)
-            if self._compressed:
-                records = (self._compressed,)
-                attributes |= Compression.ZSTD
-            elif self.compression is not Compression.NONE or self.size_bytes > self.topic_bytes_max:
-                codec, payload = self._compress(b"".join(records))
-                records = (payload,)
-                attributes |= codec
-            return seal_parts((attributes, count - 1, *times, *producer, count), records)
+        records: Sequence[Buffer] = (*self._parts, memoryview(self._run or b"")[self._run_start :])
+        if self._compressed:
+            records = (self._compressed,)
+            attributes |= Compression.ZSTD
+        elif self.compression is not _PLAIN or self.size_bytes > self.topic_bytes_max:
+            codec, payload = self._compress(b"".join(records))
+            records = (payload,)
+            attributes |= codec
+        base_ms, max_ms = self._base_timestamp_ms, self._max_timestamp_ms
+        return seal_parts(
+            (attributes, count - 1, base_ms, max_ms, producer_id, producer_epoch, base_sequence, count), records
+        )
 
     def _compress(self, plain: bytes) -> tuple[Compression, bytes]:
         """Use the first codec that fits. zstd finds more distant repetitions than gzip, but fewer clients read it."""

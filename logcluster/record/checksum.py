@@ -62,13 +62,13 @@ _release_buffer.argtypes = (ctypes.POINTER(_View),)
 _release_buffer.restype = None
 
 
-def crc32c(data: Buffer) -> int:
-    """The checksum of a buffer without gaps."""
+def crc32c(data: Buffer, before: int = 0) -> int:
+    """The checksum of a buffer without gaps, continuing the checksum `before` of the data that precedes it."""
     if _extend is None or len(data) <= COPIED_SIZE_BYTES_MAX or type(data) is bytes:
-        return int(google_crc32c.value(data if type(data) is bytes else bytes(data)))
+        return int(google_crc32c.extend(before, data if type(data) is bytes else bytes(data)))
     view = _View()
     _get_buffer(data, view, _PLAIN)
     try:
-        return _extend(0, view.address, view.size_bytes)
+        return _extend(before, view.address, view.size_bytes)
     finally:
         _release_buffer(view)

@@ -9,7 +9,10 @@ within a block of 8,192 offsets, the third byte is the same.
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Sequence
 from functools import lru_cache
+from itertools import accumulate
 from typing import Final
 
 from logcluster.record.varint import encode_varint
@@ -82,6 +85,36 @@ def _keyless_offsets(block: int) -> list[bytes]:
     return offsets
 
 
+class Values:
+    """Values that are measured once, so that dividing them among batches takes no further pass over them.
+
+    Args:
+        values: at least one, and nothing but `bytes`.
+    """
+
+    __slots__ = ("_starts", "is_uniform", "size_bytes_max", "sizes", "values")
+
+    def __init__(self, values: list[bytes]) -> None:
+        self.values = values
+        self.sizes = sizes = list(map(len, values))
+        self.is_uniform = sizes.count(sizes[0]) == len(sizes)
+        self.size_bytes_max = sizes[0] if self.is_uniform else max(sizes)
+        self._starts: Sequence[int] = () if self.is_uniform else list(accumulate(sizes, initial=0))
+
+    def size_bytes(self, begin: int, end: int, overhead_bytes: int) -> int:
+        """The size of a range of the values, with an overhead for each."""
+        if self.is_uniform:
+            return (end - begin) * (self.size_bytes_max + overhead_bytes)
+        return self._starts[end] - self._starts[begin] + (end - begin) * overhead_bytes
+
+    def fitting_end(self, begin: int, end: int, overhead_bytes: int, room_bytes: int) -> int:
+        """Lower `end` until the range fits into `room_bytes`, or is empty."""
+        if self.size_bytes(begin, end, overhead_bytes) <= room_bytes:
+            return end
+        ends = range(begin + 1, end)
+        return begin + bisect_right(ends, room_bytes, key=lambda end: self.size_bytes(begin, end, overhead_bytes))
+
+
 def record_overhead(value_size_bytes: int, *, last_offset: int, timestamp_delta_ms: int) -> int:
     """What a record takes besides its value at most, for values and offsets up to these."""
     varints = _VARINTS
@@ -90,32 +123,26 @@ def record_overhead(value_size_bytes: int, *, last_offset: int, timestamp_delta_
 
 
 def encode_values(
-    values: list[bytes], sizes: list[int], *, first_offset: int, timestamp_delta_ms: int
+    values: Values, begin: int, end: int, *, first_offset: int, timestamp_delta_ms: int
 ) -> list[bytes | bytearray]:
-    """Encode one record for each value; returns parts that follow one another.
+    """Encode one record for each value of a range; returns a few parts that follow one another.
 
     Args:
-        values: at least one, and nothing but `bytes`.
-        sizes: of each.
         timestamp_delta_ms: from the first record of the batch on; not negative.
     """
-    size = sizes[0]
-    is_uniform = sizes.count(size) == len(sizes)
     parts: list[bytes | bytearray] = []
-    begin, offset, end = 0, first_offset, first_offset + len(values)
-    while offset < end:
+    offset = first_offset
+    while begin < end:
         # Within a block all offsets have varints of one length.
-        stop = min(
-            end, _ONE_BYTE_OFFSETS if offset < _ONE_BYTE_OFFSETS else (offset // _BLOCK_OFFSETS + 1) * _BLOCK_OFFSETS
-        )
-        count = stop - offset
-        chunk = values if count == len(values) else values[begin : begin + count]
-        if is_uniform:
-            parts += _encode_uniform(chunk, size, offset, timestamp_delta_ms)
+        is_short = offset < _ONE_BYTE_OFFSETS
+        stop = min(end, begin + (_ONE_BYTE_OFFSETS - offset if is_short else _BLOCK_OFFSETS - offset % _BLOCK_OFFSETS))
+        block = values.values[begin:stop]
+        if values.is_uniform:
+            parts += _encode_uniform(block, values.size_bytes_max, offset, timestamp_delta_ms)
         else:
-            parts += _encode_mixed(chunk, sizes[begin : begin + count], offset, timestamp_delta_ms)
-        begin += count
-        offset = stop
+            parts.append(_encode_mixed(block, values.sizes[begin:stop], offset, timestamp_delta_ms))
+        offset += stop - begin
+        begin = stop
     return parts
 
 
@@ -143,18 +170,16 @@ def _encode_uniform(values: list[bytes], size: int, offset: int, timestamp_delta
     return [bytes(between[1:]), records, b"\x00"]
 
 
-def _encode_mixed(
-    values: list[bytes], sizes: list[int], offset: int, timestamp_delta_ms: int
-) -> list[bytes | bytearray]:
+def _encode_mixed(values: list[bytes], sizes: list[int], offset: int, timestamp_delta_ms: int) -> bytes:
     """Values of any sizes, within a block of offsets."""
     front = b"\x00" + _VARINTS[timestamp_delta_ms]
     lengths = _LENGTHS[len(front) + len(_VARINTS[offset]) + 2]
     count, place = len(values), offset % _BLOCK_OFFSETS
-    parts: list[bytes | bytearray] = [front] * (5 * count)
+    parts = [front] * (5 * count)
     parts[0::5] = map(lengths.__getitem__, sizes)
     parts[2::5] = _keyless_offsets(offset // _BLOCK_OFFSETS)[place : place + count]
     parts[3::5] = map(_VARINTS.__getitem__, sizes)
     parts[4::5] = values
     parts[0] = lengths[sizes[0]][1:]
     parts.append(b"\x00")
-    return parts
+    return b"".join(parts)

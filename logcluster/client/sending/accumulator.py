@@ -54,6 +54,7 @@ PRODUCER_EPOCH_MAX: Final = 2**15 - 1
 _RESETS_PER_BATCH_MAX: Final = 3
 _FAILED_KEPT_MAX: Final = 256
 """Beyond this, failures that were asked for are forgotten."""
+_NO_CODEC: Final = (Compression.NONE, NO_TOPIC_LIMIT)
 _by_order = attrgetter("order")
 
 
@@ -258,10 +259,11 @@ class PartitionQueue:
 
     def begin_batch(self, now_ms: int) -> Batch:
         """Close the open batch, if there is one, and open another."""
-        self.close_batch()
+        if self.open_batch is not None:
+            self.close_batch()
         options = self._options
         if options.compression is None:  # a deleted topic has no codec
-            codec, topic_bytes_max = self._accumulator.topic_codecs.get(self.topic, (Compression.NONE, NO_TOPIC_LIMIT))
+            codec, topic_bytes_max = self._accumulator.topic_codecs.get(self.topic, _NO_CODEC)
         else:
             codec, topic_bytes_max = options.compression, NO_TOPIC_LIMIT
         batch = Batch(
@@ -562,7 +564,7 @@ class PartitionQueue:
         batch.producer_id = self.producer_id
         batch.producer_epoch = self.producer_epoch
         batch.base_sequence = self.next_sequence
-        self.next_sequence = (self.next_sequence + batch.record_count) & SEQUENCE_MAX
+        self.next_sequence = (self.next_sequence + batch.builder.record_count) & SEQUENCE_MAX
 
     def check(self) -> None:
         """Check what must hold between calls.

@@ -7,6 +7,7 @@ retry has exactly the range of the first attempt; it is finished once.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
@@ -14,7 +15,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import InvariantViolation
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import NO_TOPIC_LIMIT, BatchBuilder
-from logcluster.record.compression import Compression
+from logcluster.record.compression import Buffer, Compression
 
 
 class Waiter(Protocol):
@@ -162,9 +163,9 @@ class Batch:
         """Records that were not written and nobody asked about."""
         return self.record_count - len(self.claimed) if self.error is not None else 0
 
-    def payload(self, *, is_transactional: bool = False) -> tuple[bytes, bytes]:
-        """The bytes to send, in two parts, with the present producer identity and sequence."""
-        if self.builder.size_bytes < COMPRESSED_SIZE_BYTES_MIN:
+    def payload(self, *, is_transactional: bool = False) -> Sequence[Buffer]:
+        """The bytes to send, in parts, with the present producer identity and sequence."""
+        if self.builder.compression and self.builder.size_bytes < COMPRESSED_SIZE_BYTES_MIN:
             self.builder.compression = Compression.NONE
         return self.builder.build_parts(
             producer_id=self.producer_id,

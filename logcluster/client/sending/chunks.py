@@ -6,9 +6,8 @@ Each function appends and accounts for the records that certainly fit. It leaves
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from itertools import accumulate, chain, islice
+from itertools import chain, islice
 from typing import Any, Final
 
 from logcluster.client.futures import SentRecords
@@ -17,6 +16,7 @@ from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.arguments import ARGUMENT_ERRORS
 from logcluster.client.sending.batch import Batch
 from logcluster.client.sending.routes import Route
+from logcluster.record.values import Values
 
 RECORD_OVERHEAD_BYTES: Final = 24
 """Counted for each record beside key and value: its frame in the batch."""
@@ -38,18 +38,12 @@ def _copy(record: object) -> object:
     return bytes(record) if isinstance(record, bytearray | memoryview) else record
 
 
-def extend(accumulator: Accumulator, batch: Batch, timestamp_ms: int, values: list[bytes]) -> int:
-    """Put values into a batch, as many as it and the buffer surely take; returns how many."""
-    sizes = list(map(len, values))
-    size_bytes = sum(sizes) + RECORD_OVERHEAD_BYTES * len(values)
+def extend(accumulator: Accumulator, batch: Batch, timestamp_ms: int, values: Values, begin: int) -> int:
+    """Put the values from `begin` on into a batch, as many as it and the buffer surely take; returns how many."""
     room_bytes = accumulator.options.buffer_size_bytes - accumulator.buffered_size_bytes
-    given_count = len(values)
-    if size_bytes > room_bytes:
-        count = bisect_right(list(accumulate(size + RECORD_OVERHEAD_BYTES for size in sizes)), room_bytes)
-        values, sizes = values[:count], sizes[:count]
-    count = batch.builder.extend(timestamp_ms, values, sizes)
-    if count < given_count:
-        size_bytes = sum(sizes[:count]) + RECORD_OVERHEAD_BYTES * count
+    end = values.fitting_end(begin, len(values.sizes), RECORD_OVERHEAD_BYTES, room_bytes)
+    count = batch.builder.extend(timestamp_ms, values, begin, end)
+    size_bytes = values.size_bytes(begin, begin + count, RECORD_OVERHEAD_BYTES)
     batch.buffered_size_bytes += size_bytes
     accumulator.buffered_size_bytes += size_bytes
     return count

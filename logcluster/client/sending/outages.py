@@ -42,12 +42,10 @@ class Outages:
             self._forget(broker_id)
         return self._not_before_ms.get(broker_id, 0)
 
-    def is_trial(self, broker_id: int, now_ms: int) -> bool:
-        """Whether the batch that is being sent is to find out for all others, which wait for it."""
-        if broker_id not in self._not_before_ms:
-            return False
-        self._not_before_ms[broker_id] = now_ms + self._trial_ms
-        return True
+    def begin_trial(self, broker_id: int, now_ms: int) -> int:
+        """One batch is sent to a broker that is gone. Returns the time until which the others wait for it."""
+        until_ms = self._not_before_ms[broker_id] = now_ms + self._trial_ms
+        return until_ms
 
     def on_failure(self, broker_id: int, error: LogClusterError, now_ms: int) -> None:
         """A request to the broker failed."""
@@ -61,7 +59,7 @@ class Outages:
 
     def on_answer(self, broker_id: int) -> bool:
         """The broker answered; was it gone before, so that others wait to be sent?"""
-        return self._forget(broker_id)
+        return broker_id in self.errors and self._forget(broker_id)
 
     def _forget(self, broker_id: int) -> bool:
         self._not_before_ms.pop(broker_id, None)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
+from logcluster.record.compression import Buffer
 from logcluster.record.varint import encode_varint
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
@@ -28,15 +29,21 @@ def encode_place(topic: str, partition: int, leader_epoch: int, topic_id: bytes)
     ).SerializeToString()
 
 
-def encode_partition(place: bytes, batch: Sequence[bytes]) -> list[bytes]:
+def encode_partition(place: bytes, batch: Sequence[Buffer]) -> list[Buffer]:
     """One partition of a request, in parts.
 
     Args:
         batch: its bytes, in parts.
     """
-    size = encode_varint(sum(map(len, batch)))
-    partition_size_bytes = len(place) + len(_BATCH) + len(size) + sum(map(len, batch))
-    return [_PARTITION + encode_varint(partition_size_bytes) + place + _BATCH + size, *batch]
+    before, after = _framing(len(place), sum(map(len, batch)))
+    return [before, place, after, *batch]
+
+
+@lru_cache(maxsize=4_096)
+def _framing(place_size_bytes: int, batch_size_bytes: int) -> tuple[bytes, bytes]:
+    """The tags and lengths before a partition's place, and between that and its batch."""
+    after = _BATCH + encode_varint(batch_size_bytes)
+    return _PARTITION + encode_varint(place_size_bytes + len(after) + batch_size_bytes), after
 
 
 @lru_cache(maxsize=64)

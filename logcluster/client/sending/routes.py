@@ -65,8 +65,9 @@ class Route:
     def rotate(self) -> PartitionQueue:
         """Choose another partition for records without a key."""
         led = self._metadata.cache.led_partitions(self.topic)
-        candidates = [partition for partition in led if partition < self.partition_count]
-        partition = self.sticky.rotate(candidates or range(self.partition_count))
+        if led and led[-1] >= self.partition_count:  # the route has not followed the metadata yet
+            led = [partition for partition in led if partition < self.partition_count]
+        partition = self.sticky.rotate(led or range(self.partition_count))
         self.sticky_queue = self.queues[partition]
         return self.sticky_queue
 

@@ -3,17 +3,18 @@
 On the lane, a response is handled as soon as it is read from the socket, so a single record needs as few turns of the
 event loop as possible. Over gRPC, a task waits for each response.
 
-All ready batches for one leader are sent in one request. A lost connection, a stale leader or a timeout triggers an
-immediate metadata refresh, and the batches go to the new leader as soon as it is known. A silent broker cannot hold
-batches back: when the metadata names a newer leader, the old request is cancelled, and its batches are resent with the
-same sequences. A response for a batch that is already finished (its producer failed or closed) is ignored.
+Small batches for one leader share a request. A lost connection, a stale leader or a timeout triggers an immediate
+metadata refresh, and the batches go to the new leader as soon as it is known. A silent broker cannot hold batches back:
+when the metadata names a newer leader, the old request is cancelled, and its batches are resent with the same
+sequences. A response for a batch that is already finished (its producer failed or closed) is ignored.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
 from grpc.aio import AioRpcError
@@ -35,6 +36,7 @@ from logcluster.model.errors import (
     UnknownServerError,
 )
 from logcluster.model.probes import probe
+from logcluster.record.compression import Buffer
 from logcluster.rpc.lane.calls import UnaryAnswer
 from logcluster.rpc.lane.stubs import UnaryUnaryMultiCallable
 from logcluster.runtime.log_rate_limit import LogRateLimit
@@ -44,7 +46,9 @@ from logcluster.wire.status import error_from_detail, error_from_rpc
 
 logger = logging.getLogger("logcluster.client")
 
-REQUEST_SIZE_BYTES_MAX = 16 * 1024 * 1024
+REQUEST_SIZE_BYTES_MAX = 768 * 1024
+"""A larger batch is sent alone. If one request carried all of a partition's batches in flight, the client, the leader
+and the followers would take turns instead of working at the same time."""
 BATCHES_PER_REQUEST_MAX = 200
 """The broker answers a request when all of it is committed; meanwhile it can begin with the next."""
 
@@ -101,6 +105,7 @@ class Sender:
         self._clock = context.clock
         self._generator = context.generator
         self._policy = context.policy
+        self._turn_end = context.turn_end
         self._scope = scope
         self._on_fault = on_fault
         self._acks = acks
@@ -115,6 +120,8 @@ class Sender:
         self._loop = asyncio.get_running_loop()
         self._dirty: dict[PartitionQueue, None] = {}
         self._active: dict[PartitionQueue, None] = {}
+        self._timed: dict[PartitionQueue, None] = {}
+        """The queues that wait for `_timer`."""
         self._flights: dict[_Flight, None] = {}
         self._is_drain_due = False
         self._timer: asyncio.TimerHandle | None = None
@@ -130,17 +137,18 @@ class Sender:
     def wake(self, queue: PartitionQueue) -> None:
         """The queue may have something to send: look before the loop's next turn."""
         self._dirty[queue] = None
-        if not self._is_drain_due:
-            self._is_drain_due = True
-            self._loop.call_soon(self._run, self._drain)
+        self._drain_soon()
 
     def wake_all(self) -> None:
         """Look at every queue that holds something."""
-        for queue in self._active:
-            self._dirty[queue] = None
-        if self._dirty and not self._is_drain_due:
+        self._dirty.update(self._active)
+        if self._dirty:
+            self._drain_soon()
+
+    def _drain_soon(self) -> None:
+        if not self._is_drain_due:
             self._is_drain_due = True
-            self._loop.call_soon(self._run, self._drain)
+            self._turn_end.add_first(partial(self._run, self._drain))
 
     def _run(self, step: Callable[..., None], *arguments: object) -> None:
         """Run a callback; a bug in it must not leave anybody waiting."""
@@ -178,12 +186,20 @@ class Sender:
         self._is_drain_due = False
         if self._is_closed:
             return
-        now_ms = self._clock.monotonic_ms()
-        by_leader: dict[int, list[tuple[PartitionQueue, Batch]]] = {}
         dirty, self._dirty = self._to_look_at(), {}
+        if dirty:
+            self._send_ready(dirty)
+        if self._accumulator.is_identity_needed and self._active:
+            self._ask_identity()
+        if self._space_waiters:
+            self.free_space()
+
+    def _send_ready(self, queues: Iterable[PartitionQueue]) -> None:
+        now_ms = self._clock.monotonic_ms()
+        by_leader: defaultdict[int, list[tuple[PartitionQueue, int]]] = defaultdict(list)
         is_refresh_needed = False
         vacant: dict[tuple[str, int], int] = {}
-        for queue in dirty:
+        for queue in queues:
             queue.expire(now_ms)
             if queue.is_idle:
                 self._active.pop(queue, None)
@@ -197,20 +213,16 @@ class Sender:
                     is_refresh_needed = True
                 else:
                     vacant[queue.topic, queue.partition] = leader.leader_epoch
-                self._arm(now_ms + self._policy.backoff_ms_max, now_ms)
+                self._arm(queue, now_ms + self._policy.backoff_ms_max, now_ms)
                 continue
-            taken = self._take(queue, leader.broker_id, leader.leader_epoch, now_ms)
-            if taken:
-                by_leader.setdefault(leader.broker_id, []).extend(taken)
-        for broker_id, batches in by_leader.items():
-            self._launch(broker_id, batches, now_ms)
-        if self._accumulator.is_identity_needed and self._active:
-            self._ask_identity()
+            by_leader[leader.broker_id].append((queue, leader.leader_epoch))
+        for broker_id, led in by_leader.items():
+            if batches := self._take(broker_id, led, now_ms):
+                self._launch(broker_id, batches, now_ms)
         if is_refresh_needed:
             self._metadata.request_refresh()
-        self._metadata.await_leaders(vacant)
-        if self._space_waiters:
-            self.free_space()
+        if vacant:
+            self._metadata.await_leaders(vacant)
 
     def _to_look_at(self) -> dict[PartitionQueue, None]:
         """The queues that may have something to send. None has once a transaction has lost a record."""
@@ -227,27 +239,31 @@ class Sender:
         return queues
 
     def _take(
-        self, queue: PartitionQueue, broker_id: int, leader_epoch: int, now_ms: int
+        self, broker_id: int, led: list[tuple[PartitionQueue, int]], now_ms: int
     ) -> list[tuple[PartitionQueue, Batch]]:
-        """What can be sent now; of all that is for a broker that is gone, one batch at a time."""
+        """The batches to send to a broker now, given its queues with their leader epochs. Only one if it is gone."""
         held_until_ms = self._outages.held_until_ms(broker_id)
-        if held_until_ms > now_ms:
-            queue.hold(self._outages.errors[broker_id])
-            self._arm(held_until_ms, now_ms)
-            return []
         quiet_until_ms = self._throttling.quiet_until_ms(broker_id)
-        if quiet_until_ms > now_ms:
-            queue.hold(self._throttling.error)
-            self._arm(quiet_until_ms, now_ms)
-            return []
         taken: list[tuple[PartitionQueue, Batch]] = []
-        while (batch := queue.take(now_ms, leader_epoch=leader_epoch)) is not None:
-            taken.append((queue, batch))
-            if held_until_ms and self._outages.is_trial(broker_id, now_ms):
+        for queue, leader_epoch in led:
+            while queue.pending or queue.retries:
+                due_ms: int | None
+                if held_until_ms > now_ms:
+                    queue.hold(self._outages.errors[broker_id])
+                    due_ms = held_until_ms
+                elif quiet_until_ms > now_ms:
+                    queue.hold(self._throttling.error)
+                    due_ms = quiet_until_ms
+                elif (batch := queue.take(now_ms, leader_epoch=leader_epoch)) is None:
+                    due_ms = queue.due_ms(now_ms)
+                else:
+                    taken.append((queue, batch))
+                    if held_until_ms:
+                        held_until_ms = self._outages.begin_trial(broker_id, now_ms)
+                    continue
+                if due_ms is not None:
+                    self._arm(queue, due_ms, now_ms)
                 break
-        due_ms = queue.due_ms(now_ms)
-        if due_ms is not None:
-            self._arm(due_ms, now_ms)
         return taken
 
     def _launch(self, broker_id: int, batches: list[tuple[PartitionQueue, Batch]], now_ms: int) -> None:
@@ -260,6 +276,7 @@ class Sender:
                 chunk and size_bytes + batch_size_bytes > REQUEST_SIZE_BYTES_MAX
             ):
                 self._fly(broker_id, chunk, now_ms)
+                self._turn_end.run()  # the broker works on this request while the next one is built
                 chunk, size_bytes = [], 0
             chunk.append((queue, batch))
             size_bytes += batch_size_bytes
@@ -275,7 +292,7 @@ class Sender:
     # One request.
 
     def _send(self, flight: _Flight) -> None:
-        deadline_ms = min(batch.deadline_ms for _, batch in flight.batches)
+        deadline_ms = min([batch.deadline_ms for _, batch in flight.batches])
         timeout_ms = max(1, min(self._timeout_ms, deadline_ms - flight.began_ms))
         try:
             method = self._connections.stubs(flight.broker_id).produce
@@ -320,10 +337,17 @@ class Sender:
             self._flight_failed(flight, outcome)
         else:
             self._flight_answered(flight, outcome)
+        for queue, _ in flight.batches:
+            if queue.is_idle:
+                self._active.pop(queue, None)
+            else:
+                self._dirty[queue] = None
+        # Scheduled behind the tasks that were just woken, so their next records leave in the same turn.
+        self._drain_soon()
 
     def _request(self, flight: _Flight, timeout_ms: int) -> bytes:
         transactional_id = self._transactional_id
-        parts = [encode_rest(self._acks, timeout_ms, transactional_id or "")]
+        parts: list[Buffer] = [encode_rest(self._acks, timeout_ms, transactional_id or "")]
         for queue, batch in flight.batches:
             place = encode_place(batch.topic, batch.partition, batch.leader_epoch, queue.topic_id)
             parts += encode_partition(place, batch.payload(is_transactional=transactional_id is not None))
@@ -339,7 +363,6 @@ class Sender:
             for queue, batch in flight.batches:
                 if not batch.is_done:
                     queue.succeed(batch, base_offset=-1)
-                self.wake(queue)
             return
         if len(acks) != len(flight.batches):
             self._flight_failed(flight, UnknownServerError("the response does not match the request"))
@@ -362,7 +385,6 @@ class Sender:
                 self._fail(queue, batch, error)
             elif not batch.is_done:
                 queue.succeed(batch, base_offset=ack.base_offset, log_append_time_ms=ack.log_append_time_ms)
-            self.wake(queue)
         if is_refresh_needed:
             probe("client.metadata.refreshed_after_refused_write")
             self._metadata.request_refresh()
@@ -379,7 +401,6 @@ class Sender:
                 self._metadata.request_refresh()
         for queue, batch in flight.batches:
             self._fail(queue, batch, error)
-            self.wake(queue)
 
     def _led_by(self, broker_id: int) -> dict[tuple[str, int], int]:
         """Leader epochs of all partitions that something is to be sent to, and that this broker leads."""
@@ -403,7 +424,8 @@ class Sender:
 
     # Time.
 
-    def _arm(self, due_ms: int, now_ms: int) -> None:
+    def _arm(self, queue: PartitionQueue, due_ms: int, now_ms: int) -> None:
+        self._timed[queue] = None
         if self._timer is not None:
             if self._timer_ms <= due_ms:
                 return
@@ -413,7 +435,9 @@ class Sender:
 
     def _time_is_up(self) -> None:
         self._timer = None
-        self.wake_all()
+        self._dirty.update(self._timed)
+        self._timed.clear()
+        self._drain_soon()
 
     def _look_for_stalls(self) -> None:
         self._stall_timer = None

@@ -92,9 +92,12 @@ def test_missing_topic_is_forgotten() -> None:
 def test_same_epoch_may_lose_its_leader() -> None:
     cache = MetadataCache()
     cache.apply(answer(5, leader=1, epoch=3))
+    assert cache.led_partitions("t") == [0]
     cache.apply(answer(6, leader=None, epoch=3))
     assert cache.leader("t", 0) == Leader(None, 3)
     assert cache.led_partitions("t") == []
+    cache.note_leader("t", 0, leader_id=2, leader_epoch=4)
+    assert cache.led_partitions("t") == [0]
 
 
 def test_the_facts_of_a_topic_are_read_when_somebody_looks_at_them() -> None:

@@ -13,7 +13,7 @@ from logcluster.record.batch import decode_records, validate_batch, validate_rec
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.record.reference import ReferenceRecord, encode_record
-from logcluster.record.values import encode_values, record_overhead
+from logcluster.record.values import Values, encode_values, record_overhead
 
 OFFSETS = (0, 1, 60, 63, 64, 100, 8_100, 8_191, 8_192, 16_383, 16_384, 999_990)
 DELTAS_MS = (0, 1, 63, 64, 8_191, 8_192, 10**10)
@@ -21,7 +21,7 @@ SIZES = (0, 1, 50, 63, 64, 300, 8_191, 8_192)
 
 
 def extended(builder: BatchBuilder, timestamp_ms: int, values: list[bytes]) -> int:
-    return builder.extend(timestamp_ms, values, list(map(len, values)))
+    return builder.extend(timestamp_ms, Values(values), 0, len(values))
 
 
 @pytest.mark.parametrize("is_uniform", [True, False])
@@ -37,7 +37,7 @@ def test_values_are_encoded_as_the_reference_encodes_them(size: int, is_uniform:
             for index, value in enumerate(values)
         )
         assert (
-            b"".join(encode_values(values, list(map(len, values)), first_offset=first, timestamp_delta_ms=delta_ms))
+            b"".join(encode_values(Values(values), 0, len(values), first_offset=first, timestamp_delta_ms=delta_ms))
             == expected
         )
         overhead = record_overhead(max(map(len, values)), last_offset=first + count - 1, timestamp_delta_ms=delta_ms)
@@ -89,6 +89,15 @@ def test_as_many_values_are_taken_as_fit(sizes: tuple[int, int]) -> None:
     assert builder.record_count == count < 2_000
     assert 100_000 - 200 < builder.size_bytes <= 100_000
     assert builder.size_bytes == len(builder.build())
+
+
+@pytest.mark.parametrize("sizes", [(0, 0, 0, 0), (5, 5, 5, 5), (5, 0, 9, 2)])
+def test_a_range_ends_with_the_last_value_that_fits(sizes: tuple[int, ...]) -> None:
+    values = Values([bytes(size) for size in sizes])
+    for begin in range(5):
+        for room_bytes in range(-1, 40):
+            ends = [end for end in range(begin, 5) if sum(size + 3 for size in sizes[begin:end]) <= room_bytes]
+            assert values.fitting_end(begin, 4, 3, room_bytes) == max(ends, default=begin)
 
 
 def test_the_record_count_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -519,6 +519,28 @@ async def test_a_request_speaks_of_so_many_partitions_that_its_answer_does_not_w
     assert asked == [200, 200, 50]
 
 
+async def test_full_batches_are_in_flight_in_separate_requests() -> None:
+    cluster = FakeCluster(brokers=1)
+    (partition,) = cluster.add_topic("t")
+    values = [b"%1024d" % number for number in range(2_000)]
+    batch_counts: list[int] = []
+    all_in_flight = asyncio.Event()
+
+    async def hold(broker_id: int, method: str, request: Any) -> None:
+        if method == "Produce":
+            batch_counts.append(len(request.partitions))
+            if sum(batch_counts) == 4:
+                all_in_flight.set()
+            await all_in_flight.wait()
+
+    async with cluster.client() as client, client.producer() as producer:
+        await producer.send("t", b"first")
+        cluster.after = hold
+        await producer.send_many("t", values)
+    assert batch_counts == [1, 1, 1, 1]
+    assert partition.values() == [b"first", *values]
+
+
 async def test_one_batch_finds_out_whether_a_broker_is_back_and_not_all_of_them_again_and_again() -> None:
     cluster = RefusedBatches()
     partitions = cluster.add_topic("t", 300)
