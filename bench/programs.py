@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
@@ -31,10 +32,10 @@ def fetch_jars(artifact: str, folder: Path) -> Path:
 @contextmanager
 def built_generator(name: str) -> Iterator[str]:
     """Build the Go program in a folder of bench, and yield its path."""
-    with tempfile.TemporaryDirectory(prefix=f"bench-{name}-") as folder:
-        program = f"{folder}/{name}"
+    with tempfile.TemporaryDirectory(prefix="bench-load-") as folder:
+        program = f"{folder}/load"
         build = ["go", "build", "-buildvcs=false", "-o", program, "."]
-        subprocess.run(build, cwd=Path(__file__).with_name(name), check=True)
+        subprocess.run(build, cwd=Path(__file__).parent / name, check=True)
         yield program
 
 
@@ -56,6 +57,31 @@ class Load:
         """Send a line, and wait for the figures that follow it."""
         print(line, file=self._process.stdin, flush=True)
         return self.read()
+
+
+class CheckedLog:
+    """Runs steps of a generator of bench/compare, and keeps count of what must be stored."""
+
+    def __init__(self, load: Load) -> None:
+        self._load = load
+        self.pid = load.pid
+        self._acknowledged = 0
+
+    def step(self, **step: float) -> dict[str, Any]:
+        """Run a step of compare/load/measure.go, and return its result."""
+        figures = self._load.proceed(json.dumps({"lead_in_s": 0, **step}))
+        self._acknowledged += figures["acknowledged"]
+        return figures
+
+    def warm_up(self, logs: int, **step: float) -> None:
+        """Run a step, and go on until 99% of the logs have had their first write, which may create files."""
+        self.step(**step)
+        while self._acknowledged < 5 * logs:
+            self.step(**{**step, "seconds": 0.5})
+
+    def verify(self) -> None:
+        if (stored := self._load.proceed("count")["stored"]) != self._acknowledged:
+            raise RuntimeError(f"{self._acknowledged:,} records were acknowledged, but {stored:,} are stored")
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import statistics
 import sys
 import time
@@ -11,6 +12,7 @@ from typing import TypeVar
 
 Figures = Mapping[str, float]
 System = TypeVar("System")
+IDLE_CORES = 0.2
 
 
 def processor_s(pids: Iterable[int]) -> float:
@@ -19,6 +21,16 @@ def processor_s(pids: Iterable[int]) -> float:
     The clocks' numbers are those of clock_getcpuclockid(3), which Python does not offer.
     """
     return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
+
+
+def settle(pids: Sequence[int], *, interval_s: float = 0.3, timeout_s: float = 30) -> None:
+    """Wait until servers have finished background work, such as deleting files, and the disk has written everything."""
+    for _ in range(round(timeout_s / interval_s) if pids else 0):
+        used_s = processor_s(pids)
+        time.sleep(interval_s)
+        if processor_s(pids) - used_s < IDLE_CORES * interval_s:
+            break
+    os.sync()
 
 
 def compared(pairs: Sequence[tuple[Figures, Figures]]) -> dict[str, dict[str, float]]:

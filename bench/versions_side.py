@@ -3,7 +3,7 @@
     versions_side.py cluster        start three brokers, and keep them until the input ends
     versions_side.py load           one slice of work for each line, a JSON object; so is each answer
 
-Uses only what commit 4217792 offered already. How raw calls are sent is asked of each version's own `logcluster bench`,
+Except for transactions, it needs only what commit 4217792 offers. Raw calls use each version's `logcluster bench`,
 because the client has no public way.
 """
 
@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import platform
+import signal
 import statistics
 import sys
 import time
@@ -21,6 +21,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
+import transactions
 from ratios import processor_s
 
 import logcluster
@@ -49,10 +50,13 @@ async def keep_cluster() -> None:
             "bootstrap": cluster.bootstrap,
             "pids": [cluster.pid(broker_id) for broker_id in cluster.broker_ids],
             "package": str(Path(logcluster.__file__).resolve().parent),
-            "python": platform.python_version(),
+            "kafka": getattr(cluster, "kafka_bootstrap", "").split(","),
+            "amqp": getattr(cluster, "amqp_urls", []),
         }
         print(json.dumps(facts), flush=True)
         await asyncio.to_thread(sys.stdin.read)
+        # A clean shutdown would move leaders, and sync data that is about to be deleted.
+        await asyncio.gather(*map(cluster.kill, cluster.broker_ids))
 
 
 class Load:
@@ -61,7 +65,9 @@ class Load:
     They return how many pieces were done, and how long each took where one came after the other.
     """
 
-    def __init__(self, client: Any, producer: Any) -> None:
+    def __init__(self, client: Any, producer: Any, stack: AsyncExitStack) -> None:
+        self._stack = stack
+        self._transactional: list[Any] = []
         self._client = client
         self._producer = producer
         self._topics: set[tuple[str, str]] = set()
@@ -157,19 +163,37 @@ class Load:
                 raise RuntimeError(f"read {count - begin} of {READ_RECORDS} records")
         return count, []
 
-    async def prepare(self, work: str, flush_mode: str) -> None:
+    async def transactions(self, flush_mode: str, seconds: float) -> tuple[int, list[float]]:
+        """The load of `bench.transactions many`. The first call sets the flush mode of the cluster's coordinators."""
+        if not self._transactional:
+            await transactions.create(self._client, "transactions", flush_mode)
+            for number in range(transactions.PRODUCERS):
+                producer = self._client.producer(transactional_id=f"many-{number}")
+                self._transactional.append(await self._stack.enter_async_context(producer))
+        waits: list[float] = []
+        end = time.perf_counter() + seconds
+
+        async def work(producer: Any) -> None:
+            while (begin := time.perf_counter()) < end:
+                await transactions.write(producer, "transactions")
+                waits.append(time.perf_counter() - begin)
+
+        await asyncio.gather(*map(work, self._transactional))
+        return len(waits), waits
+
+    async def prepare(self, work: str, flush_mode: str, warm_up_s: float) -> None:
         """Make what a slice needs before its time runs."""
         if work == "consume" and (work, flush_mode) not in self._topics:
             topic = await self._topic(work, flush_mode, PARTITIONS)
             values = (self._values[number % len(self._values)] for number in range(READ_RECORDS))
             await self._producer.send_many(topic, values)
-        await getattr(self, work)(flush_mode, 0.05)
+        await getattr(self, work)(flush_mode, warm_up_s)
 
 
 async def measure(load: Load, request: dict[str, Any]) -> dict[str, float]:
     """One slice of work, with the CPU time that the brokers and this process spend on a piece of it."""
     work: Callable[[str, float], Awaitable[tuple[int, list[float]]]] = getattr(load, request["work"])
-    await load.prepare(request["work"], request["flush_mode"])
+    await load.prepare(request["work"], request["flush_mode"], request["warm_up_s"])
     brokers_s = processor_s(request["pids"])
     client_s, begin = time.process_time(), time.perf_counter()
     count, waits = await work(request["flush_mode"], request["seconds"])
@@ -188,9 +212,10 @@ async def serve_load() -> None:
             bootstrap = request["bootstrap"]
             if bootstrap not in loads:
                 client = await stack.enter_async_context(logcluster.connect(bootstrap))
-                loads[bootstrap] = Load(client, await stack.enter_async_context(client.producer()))
+                loads[bootstrap] = Load(client, await stack.enter_async_context(client.producer()), stack)
             print(json.dumps(await measure(loads[bootstrap], request)), flush=True)
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the brokers' files are deleted
     asyncio.run({"cluster": keep_cluster, "load": serve_load}[sys.argv[1]]())

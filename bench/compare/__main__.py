@@ -2,6 +2,9 @@
 
 Writes results.json, results.md and three charts. Requires Linux and Go. Servers that are not found are fetched with
 micromamba or conda, Maven and Go. The exit code is 1 if a system is missing or fails.
+
+With --spread, it measures 200 callers on many partitions and queues instead, and writes spread.json and spread.md. Each
+load has its own section in the manual, so either can be published without repeating the other.
 """
 
 from __future__ import annotations
@@ -18,8 +21,8 @@ from pathlib import Path
 import psutil
 
 from bench.compare import charts, installs, rounds, tables
-from bench.compare.results import LABELS, Results
-from bench.compare.systems import SYSTEMS
+from bench.compare.results import LABELS, SHAPES, Results
+from bench.compare.systems import SPREAD_SYSTEMS, SYSTEMS
 
 DOCS = installs.ROOT / "docs"
 
@@ -31,7 +34,8 @@ def absolute(text: str) -> Path:
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench.compare", description=__doc__)
     add = parser.add_argument
-    add("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS), help="default: all")
+    add("--systems", nargs="+", choices=SYSTEMS, help="default: all that support the load")
+    add("--spread", action="store_true", help="measure the spread load")
     add("--rounds", type=int, default=4, help="default: %(default)s")
     add("--seconds", type=float, default=5, help="measured time of each step (default: %(default)s)")
     add("--rates", nargs="+", type=int, default=[4_000, 20_000, 100_000], help="records/s (default: %(default)s)")
@@ -39,7 +43,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--cache", type=absolute, default="~/.cache/logcluster-compare", help="for programs (default: %(default)s)")
     add("--data", type=absolute, help="directory on the disk to measure (default: the cache)")
     add("--output", type=absolute, default="build/comparison", help="default: %(default)s")
-    add("--redraw", action="store_true", help="use the results.json in the output directory instead of measuring")
+    add("--redraw", action="store_true", help="use the JSON file in the output directory instead of measuring")
     add("--publish", action="store_true", help="also update the manual, if the run is complete or with --redraw")
     for name, system in SYSTEMS.items():
         add(f"--{name}", type=absolute, metavar="PATH", help=system.path_help)
@@ -47,15 +51,20 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     if min(options.rounds, options.seconds, *options.rates) <= 0:
         parser.error("--rounds, --seconds and --rates must be positive")
     options.rates = sorted(set(options.rates))
+    supported = SPREAD_SYSTEMS if options.spread else list(SYSTEMS)
+    options.systems = options.systems or supported
+    if not set(options.systems) <= set(supported):
+        parser.error(f"--spread supports only {', '.join(supported)}")
     return options
 
 
 def command(options: argparse.Namespace) -> str:
     """The command that repeats the run, without this machine's paths."""
+    load = "--spread" if options.spread else f"--rates {' '.join(map(str, options.rates))}"
     systems = "" if set(options.systems) == set(SYSTEMS) else f" --systems {' '.join(options.systems)}"
     return (
         f"python -m bench.compare --rounds {options.rounds} --seconds {options.seconds:g} "
-        f"--rates {' '.join(map(str, options.rates))} --jvm-warm-up {options.jvm_warm_up:g}{systems}"
+        f"{load} --jvm-warm-up {options.jvm_warm_up:g}{systems}"
     )
 
 
@@ -74,7 +83,7 @@ def measure(options: argparse.Namespace, path: Path) -> None:
     for folder in (options.cache, options.output, data):
         folder.mkdir(parents=True, exist_ok=True)
     generator = installs.generator(options.cache)
-    results, found = Results(command(options), machine(data)), {}
+    results, found = Results(command(options), machine(data), is_spread=options.spread), {}
     for name in (name for name in SYSTEMS if name in options.systems):
         try:
             found[name], version = SYSTEMS[name].find(getattr(options, name), options.cache)
@@ -82,13 +91,14 @@ def measure(options: argparse.Namespace, path: Path) -> None:
         except rounds.FAILURES as error:
             results.problems.append(f"{LABELS[name]} is missing: {error}. Give its path with `--{name}`")
             print(results.problems[-1], file=sys.stderr)
-    plan = rounds.Plan(generator, data, options.rounds, options.rates, options.seconds, options.jvm_warm_up)
+    shapes = list(SHAPES) if options.spread else []
+    plan = rounds.Plan(generator, data, options.rounds, options.rates, options.seconds, options.jvm_warm_up, shapes)
     rounds.run(plan, found, results, path)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     options = parse(arguments)
-    path = options.output / "results.json"
+    path = options.output / ("spread.json" if options.spread else "results.json")
     if not options.redraw:
         measure(options, path)
     results = Results.load(path)

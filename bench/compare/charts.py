@@ -100,7 +100,9 @@ def latency(results: Results) -> Figure:
 
 
 def draw(results: Results, folder: Path) -> None:
-    """Write the three charts as SVG. The same results give the same bytes."""
+    """Write the three charts as SVG. The same results give the same bytes. The spread load has no charts."""
+    if results.is_spread:
+        return
     with matplotlib.rc_context():
         matplotlib.rc("svg", fonttype="none", hashsalt="comparison")
         matplotlib.rc("font", size=9, **{"sans-serif": ["DejaVu Sans"]})

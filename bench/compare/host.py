@@ -14,7 +14,8 @@ from logcluster.testing import Cluster
 def main(directory: str, event_loop: str) -> None:
     with Cluster.sync(directory=directory, settings={"node": {"event_loop": event_loop}}) as cluster:
         pids = [cluster.pid(broker_id) for broker_id in cluster.broker_ids]
-        print(json.dumps({"pids": pids, "kafka": cluster.kafka_bootstrap, "native": cluster.bootstrap}), flush=True)
+        addresses = {"kafka": cluster.kafka_bootstrap, "native": cluster.bootstrap, "amqp": cluster.amqp_urls}
+        print(json.dumps({"pids": pids, **addresses}), flush=True)
         sys.stdin.read()
         for broker_id in cluster.broker_ids:
             cluster.kill(broker_id)  # a clean shutdown would sync data that is about to be deleted

@@ -24,6 +24,25 @@ LABELS = {
     "nats": "NATS JetStream",
     "redis": "Redis Streams",
 }
+CALLERS = 200
+CALLER_SIZE_BYTES = 1024
+
+
+class Shape(NamedTuple):
+    """What the callers of the spread load write to."""
+
+    driver: str
+    logs: int
+    consume: bool = False
+
+
+SHAPES = {
+    "1 partition": Shape("kafka", 1),
+    "100 partitions": Shape("kafka", 100),
+    "1,000 partitions": Shape("kafka", 1000),
+    "100 queues": Shape("amqp", 100),
+    "100 queues and consumers": Shape("amqp", 100, consume=True),
+}
 
 
 @dataclass(frozen=True)
@@ -48,6 +67,8 @@ class Measurement:
     """Of all other processes, to show whether the machine was quiet."""
     compiler_cpu_s: float
     """The part of `server_cpu_s` that a JVM spent compiling, to show whether it was warm."""
+    shape: str = ""
+    """For the spread load, a key of `SHAPES`."""
 
 
 @dataclass
@@ -60,6 +81,7 @@ class Results:
     problems: list[str] = field(default_factory=list)
     measurements: list[Measurement] = field(default_factory=list)
     finished: bool = False
+    is_spread: bool = False
 
     def save(self, path: Path) -> None:
         """Replace the file atomically, so that an interrupted run keeps its measurements."""

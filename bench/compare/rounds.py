@@ -2,28 +2,38 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from itertools import cycle, groupby
+from itertools import cycle, groupby, product
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import psutil
 
-from bench.compare.results import LABELS, LATENCY_SIZE_BYTES, MODES, SIZES, Measurement, Results
+from bench.compare.results import (
+    CALLER_SIZE_BYTES,
+    CALLERS,
+    LABELS,
+    LATENCY_SIZE_BYTES,
+    MODES,
+    SHAPES,
+    SIZES,
+    Measurement,
+    Results,
+)
 from bench.compare.systems import SYSTEMS, Client, Servers
 from bench.compare.usage import cpu_usage
-from bench.programs import running_load
+from bench.programs import CheckedLog, running_load
+from bench.ratios import settle
 
 FAILURES = (OSError, RuntimeError, subprocess.SubprocessError, psutil.Error)
 LEAD_IN_SHARE = 0.2
-DELETION_S = 0.3
 
 
 @dataclass(frozen=True)
@@ -36,6 +46,8 @@ class Plan:
     rates: Sequence[int]
     seconds: float
     jvm_warm_up_s: float
+    shapes: Sequence[str] = ()
+    """If there are any, the spread load replaces the steps on one log."""
 
 
 class Turn(NamedTuple):
@@ -58,39 +70,66 @@ def schedule(systems: Sequence[str], rounds: int) -> list[list[Turn]]:
     return [list(group) for _, group in groups]
 
 
-def _step(size_bytes: int, rate: int, seconds: float) -> str:
-    return json.dumps(
-        {"size_bytes": size_bytes, "rate": rate, "lead_in_s": seconds * LEAD_IN_SHARE, "seconds": seconds}
-    )
+def _measured(plan: Plan, servers: Servers, log: CheckedLog, **step: float) -> dict[str, Any]:
+    with cpu_usage(servers.pids, log.pid) as usage:
+        figures = log.step(**step, lead_in_s=plan.seconds * LEAD_IN_SHARE, seconds=plan.seconds)
+    log.verify()
+    return figures | usage
 
 
-def measure(plan: Plan, turn: Turn, servers: Servers, client: Client) -> Iterator[Measurement]:
-    """Run all steps on a new log."""
-    program, rates = (sys.executable, ()) if client.python_environment else (plan.generator, plan.rates)
-    # Latency comes first, because the throughput steps leave the kernel much to write back.
-    steps = [*((LATENCY_SIZE_BYTES, rate) for rate in rates), *((size, 0) for size in SIZES)]
+@contextmanager
+def _new_log(plan: Plan, servers: Servers, client: Client) -> Iterator[CheckedLog]:
+    program = sys.executable if client.python_environment else plan.generator
     with running_load(program, {}, client.arguments, client.python_environment) as load:
         os.sync()
-        acknowledged = load.proceed(_step(*steps[0], plan.seconds / 10))["acknowledged"]  # opens the connections
-        servers.check_replicas(turn.fsync)
-        for size_bytes, rate in steps:
-            with cpu_usage(servers.pids, load.pid) as usage:
-                figures: dict[str, Any] = load.proceed(_step(size_bytes, rate, plan.seconds))
-            acknowledged += figures["acknowledged"]
-            if (stored := load.proceed("count")["stored"]) != acknowledged:
-                raise RuntimeError(f"{acknowledged:,} records were acknowledged, but {stored:,} are stored")
-            yield Measurement(client.series, turn.fsync, size_bytes, rate, turn.round, **(figures | usage))
+        yield CheckedLog(load)
         load.proceed("delete")
-    time.sleep(DELETION_S)  # servers delete files in the background
+    settle(servers.pids)
+
+
+def _one_log(plan: Plan, turn: Turn, servers: Servers) -> Iterator[Measurement]:
+    """Run all steps of each client on a new log."""
+    for client in servers.clients(turn.fsync):
+        rates = () if client.python_environment else plan.rates
+        # Latency comes first, because the throughput steps leave the kernel much to write back.
+        steps = [*((LATENCY_SIZE_BYTES, rate) for rate in rates), *((size, 0) for size in SIZES)]
+        with _new_log(plan, servers, client) as log:
+            log.step(size_bytes=steps[0][0], rate=steps[0][1], seconds=plan.seconds / 10)  # opens the connections
+            servers.check_replicas(turn.fsync)
+            for size_bytes, rate in steps:
+                figures = _measured(plan, servers, log, size_bytes=size_bytes, rate=rate)
+                yield Measurement(client.series, turn.fsync, size_bytes, rate, turn.round, **figures)
+
+
+def _spread(plan: Plan, turn: Turn, servers: Servers) -> Iterator[Measurement]:
+    """Run the callers on new logs of each shape that the system offers."""
+    offered = [client.arguments for client in servers.clients(turn.fsync)]
+    if turn.fsync and servers.amqp_urls:
+        offered.append(["-driver=amqp", *servers.amqp_urls])
+    step = {"size_bytes": CALLER_SIZE_BYTES, "callers": CALLERS}
+    for name, arguments in product(plan.shapes, offered):
+        driver, logs, consume = SHAPES[name]
+        if f"-driver={driver}" not in arguments:
+            continue
+        with _new_log(plan, servers, Client(turn.system, [f"-logs={logs}", f"-consume={consume}", *arguments])) as log:
+            log.warm_up(logs, **step, seconds=plan.seconds * LEAD_IN_SHARE)
+            servers.check_replicas(turn.fsync)
+            figures = _measured(plan, servers, log, **step)
+            yield Measurement(turn.system, turn.fsync, CALLER_SIZE_BYTES, 0, turn.round, **figures, shape=name)
+
+
+def measure(plan: Plan, turn: Turn, servers: Servers) -> Iterator[Measurement]:
+    return (_spread if plan.shapes else _one_log)(plan, turn, servers)
 
 
 def _warm_up(plan: Plan, system: str, servers: Servers) -> None:
-    # The JVM compiles what is called often, and the fixed rates without fsync make the most requests.
-    short = replace(plan, seconds=0.4, rates=[*plan.rates] * 4)
+    # The JVM compiles what is called often. Fixed rates or few partitions without fsync make the most requests.
+    short = (
+        replace(plan, shapes=plan.shapes[:2]) if plan.shapes else replace(plan, seconds=0.4, rates=[*plan.rates] * 4)
+    )
     deadline, modes = time.monotonic() + plan.jvm_warm_up_s, cycle((True, False, False, False))
     while time.monotonic() < deadline:
-        turn = Turn(0, system, next(modes))
-        list(measure(short, turn, servers, servers.clients(turn.fsync)[0]))
+        list(measure(short, Turn(0, system, next(modes)), servers))
 
 
 def _on_one_cluster(plan: Plan, install: Path, turns: Sequence[Turn]) -> Iterator[Measurement]:
@@ -102,14 +141,13 @@ def _on_one_cluster(plan: Plan, install: Path, turns: Sequence[Turn]) -> Iterato
         if system.is_jvm:
             _warm_up(plan, turns[0].system, servers)
         for turn in turns:
-            for client in servers.clients(turn.fsync):
-                yield from measure(plan, turn, servers, client)
+            yield from measure(plan, turn, servers)
 
 
 def _summary(one: Measurement) -> str:
     offered = f" of {one.rate:,}" if one.rate else ""
     return (
-        f"round {one.round}, {LABELS[one.series]}, {MODES[one.fsync]}, {SIZES[one.size_bytes]}: "
+        f"round {one.round}, {LABELS[one.series]}, {MODES[one.fsync]}, {one.shape or SIZES[one.size_bytes]}: "
         f"{one.per_s:,.0f}{offered} records/s{'' if one.sustained else ', not sustained'}"
     )
 

@@ -59,6 +59,7 @@ class Servers(NamedTuple):
     clients: Callable[[bool], list[Client]]
     check_replicas: Callable[[bool], None] = lambda _: None
     """For a log whose replicas the client cannot see."""
+    amqp_urls: Sequence[str] = ()
 
 
 @contextmanager
@@ -77,7 +78,7 @@ def logcluster(series: str, event_loop: str, build: Path, folder: Path, _fsync: 
         if not (host.stdout and (line := host.stdout.readline())):
             raise RuntimeError("the cluster did not start")
         cluster = json.loads(line)
-        yield Servers(cluster["pids"], clients)
+        yield Servers(cluster["pids"], clients, amqp_urls=cluster["amqp"])
 
 
 @contextmanager
@@ -98,11 +99,12 @@ def rabbitmq(prefix: Path, folder: Path, _fsync: bool) -> Iterator[Servers]:
         return [Client("rabbitmq", ["-driver=rabbitmq", f"-fsync={fsync}", urls[0], urls[NODES]])]
 
     def check_replicas(fsync: bool) -> None:
-        if fsync and not all(any(folder.glob(f"data{node}/*/quorum/*/2F_*")) for node in range(NODES)):
-            raise RuntimeError("the quorum queue does not have a replica on every node")
+        counts = {len(list(folder.glob(f"data{node}/*/quorum/*/2F_*"))) for node in range(NODES)}
+        if fsync and (len(counts) > 1 or 0 in counts):
+            raise RuntimeError("a quorum queue does not have a replica on every node")
 
     with rabbitmq_cluster.rabbitmq(prefix, folder, streams=True) as (urls, pids):
-        yield Servers(pids, clients, check_replicas)
+        yield Servers(pids, clients, check_replicas, urls[:NODES])
 
 
 @contextmanager
@@ -169,3 +171,4 @@ SYSTEMS = {
     "image": System("directory that scripts/compiled built", installs.image, partial(logcluster, "image", "uvloop")),
     "kafka": System("unpacked Apache Kafka", installs.kafka, kafka, is_jvm=True),
 }
+SPREAD_SYSTEMS = ["rabbitmq", "plain", "image", "kafka"]

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
+from itertools import product
 
 from bench.compare.results import (
+    CALLER_SIZE_BYTES,
     LABELS,
     LATENCY_SIZE_BYTES,
     MODES,
     PER_MILLE,
+    SHAPES,
     SIZES,
     Measurement,
     Results,
@@ -20,7 +23,9 @@ from bench.compare.results import (
 )
 from bench.ratios import rounded, table
 
+UNITS = "Thousand records per second (median and range), and CPU seconds per million (servers + client):"
 BEGIN, END = "<!-- results: begin -->", "<!-- results: end -->"
+SPREAD_MARKERS = "<!-- spread: begin -->", "<!-- spread: end -->"
 
 
 def _throughput_cells(rounds: Sequence[Measurement]) -> list[str]:
@@ -52,9 +57,17 @@ def _conditions(results: Results) -> str:
     return "\n".join(textwrap.fill(f"- {line}.", 100, subsequent_indent="  ") for line in lines)
 
 
-def markdown(results: Results) -> str:
-    """The conditions of the run, and two tables for each durability mode."""
-    parts = [f"Measured with\n`{results.command}`:", _conditions(results)]
+def _spread_parts(results: Results) -> list[str]:
+    rows = [
+        [f"{shape}, {MODES[fsync]}", LABELS[name], *_throughput_cells(rounds), _latency_cell(rounds)]
+        for fsync, shape, name in product(MODES, SHAPES, LABELS)
+        if (rounds := [one for one in results.rounds(name, fsync, CALLER_SIZE_BYTES) if one.shape == shape])
+    ]
+    return [UNITS, table(["Load", "System", "Rate", "CPU", f"{' / '.join(PER_MILLE)}, ms"], rows)]
+
+
+def _one_log_parts(results: Results) -> list[str]:
+    parts = []
     for fsync, mode in MODES.items():
         throughput = [
             [LABELS[name], *(cell for size in SIZES for cell in _throughput_cells(results.rounds(name, fsync, size)))]
@@ -69,18 +82,25 @@ def markdown(results: Results) -> str:
         ]
         parts += [
             f"### Writing {mode}",
-            "Thousand records per second (median and range), and CPU seconds per million (servers + client):",
+            UNITS,
             table(["System", *(f"{size}, {what}" for size in SIZES.values() for what in ("rate", "CPU"))], throughput),
             f"Acknowledgement latency in milliseconds ({' / '.join(PER_MILLE)}):",
             table(["System", *(f"{rate:,} records/s" for rate in results.rates)], latency),
         ]
-    return "\n\n".join(parts) + "\n"
+    return parts
+
+
+def markdown(results: Results) -> str:
+    """The conditions of the run, and its tables."""
+    parts = _spread_parts(results) if results.is_spread else _one_log_parts(results)
+    return "\n\n".join([f"Measured with\n`{results.command}`:", _conditions(results), *parts]) + "\n"
 
 
 def filled(page: str, results: Results) -> str:
-    """The page with the results between its markers."""
-    before, _, rest = page.partition(BEGIN)
-    _, found, after = rest.partition(END)
+    """The page with the results between the markers of their load."""
+    begin, end = SPREAD_MARKERS if results.is_spread else (BEGIN, END)
+    before, _, rest = page.partition(begin)
+    _, found, after = rest.partition(end)
     if not found:
-        raise ValueError(f"the page must contain {BEGIN} and then {END}")
-    return f"{before}{BEGIN}\n\n{markdown(results)}\n{END}{after}"
+        raise ValueError(f"the page must contain {begin} and then {end}")
+    return f"{before}{begin}\n\n{markdown(results)}\n{end}{after}"

@@ -28,7 +28,7 @@ import json, sys
 total = 0
 print("{}", flush=True)
 for line in sys.stdin:
-    answer = {"stored": min(total, int(sys.argv[1]))}
+    answer = {"stored": min(total, int(sys.argv[-1]))}
     if line.startswith("{"):
         total += 10
         answer = {"acknowledged": 10, "per_s": 7000, "sustained": True, "histogram": []}
@@ -98,7 +98,6 @@ def compare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setitem(SYSTEMS, "nats", fake_system("nats", 1000))
     monkeypatch.setattr(installs, "generator", lambda _: sys.executable)
     monkeypatch.setattr(os, "sync", lambda: None)
-    monkeypatch.setattr(rounds, "DELETION_S", 0)
     monkeypatch.setattr(program, "DOCS", tmp_path)
     for name in ("reference", "images"):
         (tmp_path / name).mkdir()
@@ -137,6 +136,25 @@ def test_an_interrupted_run_keeps_its_measurements(compare: Any, monkeypatch: py
     monkeypatch.setattr(charts, "draw", lambda *_: None)
     code, results, page = compare("--redraw")
     assert (code, len(results.measurements)) == (1, 10) and "The run was interrupted" in page
+
+
+@needs_linux
+def test_the_spread_load_is_published_beside_earlier_results(
+    compare: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    generator = tmp_path / "generator"
+    generator.write_text(f"#!{sys.executable} -S{GENERATOR}")
+    generator.chmod(0o755)
+    servers = Servers([], lambda _: [Client("rabbitmq", ["-driver=rabbitmq"])], amqp_urls=["1000"])
+    monkeypatch.setitem(SYSTEMS, "rabbitmq", fake_system("", 0)._replace(start=lambda *_: nullcontext(servers)))
+    monkeypatch.setattr(installs, "generator", lambda _: str(generator))
+    earlier = Results("", "", measurements=[FAST])
+    earlier.save(tmp_path / "results.json")
+    (tmp_path / "reference/comparison.md").write_text(PAGE + "".join(tables.SPREAD_MARKERS))
+    code, results, page = compare("--spread", "--systems", "rabbitmq")
+    assert (code, results) == (0, earlier) and page.startswith(PAGE) and not any(tmp_path.glob("images/*"))
+    loads = [line.split("|")[1].strip() for line in page.splitlines() if "7 (7 to 7)" in line]
+    assert loads == ["100 queues, with fsync", "100 queues and consumers, with fsync"]
 
 
 @needs_go
