@@ -171,7 +171,7 @@ def _append_together(
     acks_all = batches[0].call.acks_all
     outcomes: Sequence[Appended | LogClusterError]
     try:
-        outcomes = leadership.append_all(contents, acks_all=acks_all)
+        outcomes = leadership.append_all(contents, acks_all, times)
     except Exception as error:  # noqa: BLE001 - those who wait, for other partitions too, must not wait for ever
         outcomes = [unexpected(error)] * len(batches)
     log_start_offset = leadership.replica.start_offset

@@ -59,6 +59,7 @@ from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.step_runner import run_in_turns
 from logcluster.runtime.turn_end import TurnEnd
 
+_WRITE_TRANSACTIONAL_ID: Final = Operation.WRITE_TRANSACTIONAL_ID
 _WRITE_TOPIC: Final = Operation.WRITE_TOPIC
 """A member of an enum takes long to look up."""
 
@@ -192,8 +193,8 @@ class ProduceHandler:
             call.size_bytes += size_bytes
             batch.header = header = validate_batch(batch.data, size_bytes_max=replica.config.max_message_bytes)
             if header.attributes & TRANSACTIONAL_FLAG or call.transactional_id:
-                self._take_transactional(partition, batch, header_filter)
-                return
+                check_transactional(header, call.transactional_id, acks_all=call.acks_all)
+                self._access.check(call.caller, _WRITE_TRANSACTIONAL_ID, call.transactional_id)
             producer_id = header.producer_id
             rest = self._check(batch, replica, is_new)
         else:
@@ -208,13 +209,21 @@ class ProduceHandler:
             rest = self._check_records(batch, records, producer, replica, is_small=is_small)
         if header_filter is not None:
             rest = self._filtered(batch, rest, header_filter, replica)
+        if call.transactional_id:
+            rest = self._joined(partition, batch, rest)
         if rest is None:
             if is_new:
                 self._checks.turns.spend(NEW_LOG_COST)
             self._appends.add(partition, batch)
         else:
-            go_on, user = partial(self._go_on, partition, batch), call.caller.principal
-            self._checks.later(producer_of(replica, producer_id), rest, go_on, size_bytes=size_bytes, user=user)
+            self._checks.later(
+                producer_of(replica, producer_id),
+                rest,
+                partial(self._go_on, partition, batch),
+                size_bytes=size_bytes,
+                user=call.caller.principal,
+                waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX if call.transactional_id else None,
+            )
         call.count += 1
 
     def _filtered(
@@ -224,41 +233,25 @@ class ProduceHandler:
             return None
         return self._checks.filtered(batch, rest, header_filter)
 
-    def _take_transactional(
-        self, partition: Partition, batch: IncomingBatch, header_filter: HeaderFilter | None
-    ) -> None:
-        """As `take`; the first batch of a transaction waits for the coordinator, and later ones behind it."""
-        call, header = batch.call, batch.header
-        check_transactional(header, call.transactional_id, acks_all=call.acks_all)
-        self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
-        rest = self._check(batch, partition.replica, is_new=True)
-        if header_filter is not None:
-            rest = self._filtered(batch, rest, header_filter, partition.replica)
-        if rest is None and not self._joiner.must_wait(partition, header, call.transactional_id):
-            self._append_now(partition, batch)
-            return
+    def _joined(self, partition: Partition, batch: IncomingBatch, rest: Prepare | None) -> Prepare | None:
+        """The first batch of a transaction also waits for the coordinator, and later ones behind it."""
+        if rest is not None or self._joiner.must_wait(partition, batch.header, batch.call.transactional_id):
+            return partial(self._join, partition, batch, rest)
+        # A new leadership knows nothing of the enrolment, and would fail the transaction instead of asking for a retry.
+        batch.leader_epoch = partition.role.leader_epoch
+        return None
 
-        async def prepare() -> None:
-            if rest is not None:
-                await rest()
-            await self._joiner.join(
-                partition,
-                batch.leader_epoch,
-                header,
-                transactional_id=call.transactional_id,
-                is_announced=call.is_announced,
-                deadline_ms=call.deadline_ms,
-            )
-
-        self._checks.later(
-            producer_of(partition.replica, header.producer_id),
-            prepare,
-            partial(self._go_on, partition, batch),
-            size_bytes=header.size_bytes,
-            user=call.caller.principal,
-            waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX,
+    async def _join(self, partition: Partition, batch: IncomingBatch, rest: Prepare | None) -> None:
+        if rest is not None:
+            await rest()
+        await self._joiner.join(
+            partition,
+            batch.leader_epoch,
+            batch.header,
+            transactional_id=batch.call.transactional_id,
+            is_announced=batch.call.is_announced,
+            deadline_ms=batch.call.deadline_ms,
         )
-        call.count += 1
 
     def _check(self, batch: IncomingBatch, replica: Replica, is_new: bool) -> Prepare | None:
         """Validate the records of a batch, or return the remaining work. If `is_new`, its log may have no files."""

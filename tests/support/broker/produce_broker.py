@@ -108,7 +108,7 @@ class Broker:
         self.handler.append(call, incoming)
         call.end()
         await ended.wait()
-        return [(None if one.position is NOT_APPENDED else one.position, errors.get(one)) for one in incoming]
+        return [(None if one.position == NOT_APPENDED else one.position, errors.get(one)) for one in incoming]
 
     def stored(self, topic: str) -> bytes:
         log = self.partitions[topic].log

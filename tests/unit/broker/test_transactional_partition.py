@@ -7,10 +7,13 @@ import asyncio
 import pytest
 from support.broker.transaction_broker import CONTEXT, OUTCOMES, TOPIC_ID, Broker
 
+from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.broker.requests import produce, unverified_transactions
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     Disconnected,
+    FencedLeaderEpoch,
     InvalidProducerEpoch,
     InvalidRecord,
     InvalidRequest,
@@ -23,6 +26,7 @@ from logcluster.model.errors import (
     UnknownTopicId,
 )
 from logcluster.model.transactions import TransactionIdentity
+from logcluster.record.builder import build_batch
 from logcluster.runtime.loop_budget import TURN_COST_MAX
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as internal_pb
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, transactions_pb2 as transactions_pb
@@ -38,6 +42,29 @@ async def test_only_the_first_batch_asks_the_coordinator() -> None:
     assert await broker.read() == [b"a", b"b"]
     assert await broker.send(b"c", producer=(7, 1, 0)) == 3
     assert len(broker.coordinator.asked) == 2
+
+
+@pytest.mark.parametrize(("event", "refusal"), [("abort", InvalidProducerEpoch), ("new epoch", FencedLeaderEpoch)])
+async def test_an_enrolment_can_end_between_the_arrival_of_a_batch_and_its_round(event, refusal) -> None:
+    def end(epoch):
+        marker = TransactionEnd(
+            producer_id=7, producer_epoch=epoch, coordinator_epoch=0, outcome="abort", continues=True
+        )
+        broker.partition.require_leader().transactions.end([marker])
+
+    broker, errors = Broker(), {}
+    end(0)
+    data = build_batch(
+        [(5_000, None, b"a", [])], producer_id=7, producer_epoch=1, base_sequence=0, is_transactional=True
+    )
+    call = broker.produce_handler.open(CONTEXT.caller, errors.__setitem__, list, acks_all=True, transactional_id="t1")
+    broker.produce_handler.append(call, [batch := IncomingBatch("orders", 0, b"", data)])
+    if event == "abort":
+        end(1)
+    else:
+        broker.lead()
+    await asyncio.sleep(0)
+    assert type(errors[batch]) is refusal
 
 
 async def test_others_are_not_held_up_while_a_coordinator_is_asked() -> None:
