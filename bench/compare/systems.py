@@ -167,7 +167,7 @@ SYSTEMS = {
     "redis": System("redis-server, 7.2 or newer", installs.redis, redis, fsync_needs_restart=True),
     "nats": System("nats-server with fast batch publishing", installs.nats, nats, fsync_needs_restart=True),
     "rabbitmq": System("conda environment with rabbitmq-server", installs.rabbitmq, rabbitmq),
-    "plain": System("checkout of logcluster", installs.plain, partial(logcluster, "plain", "asyncio")),
+    "plain": System("checkout of logcluster", installs.plain, partial(logcluster, "plain", "auto")),
     "image": System("directory that scripts/compiled built", installs.image, partial(logcluster, "image", "uvloop")),
     "kafka": System("unpacked Apache Kafka", installs.kafka, kafka, is_jvm=True),
 }
