@@ -269,15 +269,20 @@ def seal(header: BatchHeader, payload: Buffer) -> bytes:
     return _seal(header, checked)
 
 
-def seal_parts(fields: tuple[int, ...], records: Iterable[Buffer]) -> tuple[bytes, bytes]:
-    """Put a producer's batch together from its parts, each copied once; returns it in two parts.
+def seal_parts(fields: tuple[int, ...], records: Iterable[Buffer]) -> list[Buffer]:
+    """Return a producer's batch in parts. The records of a large batch are not copied.
 
     Args:
         fields: of the header, from the attributes on.
     """
-    checked = b"".join((_CHECKED.pack(*fields), *records))
-    length = len(checked) + ATTRIBUTES_POSITION - LENGTH_PREFIX_SIZE_BYTES
-    return _UNCHECKED.pack(0, length, -1, MAGIC, crc32c(checked)), checked
+    parts: list[Buffer] = [_CHECKED.pack(*fields), *records]
+    size_bytes = sum(map(len, parts))
+    if size_bytes <= COPIED_SIZE_BYTES_MAX:
+        parts = [b"".join(parts)]
+    crc = 0
+    for part in parts:
+        crc = crc32c(part, crc)
+    return [_UNCHECKED.pack(0, size_bytes + ATTRIBUTES_POSITION - LENGTH_PREFIX_SIZE_BYTES, -1, MAGIC, crc), *parts]
 
 
 def seal_records(header: BatchHeader, records: Sequence[bytes]) -> bytes:

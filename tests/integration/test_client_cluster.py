@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from typing import Any
+from unittest import mock
 
 import pytest
 import pytest_asyncio
@@ -31,6 +33,18 @@ pytestmark = [
 async def cluster() -> AsyncIterator[Cluster]:
     async with Cluster(brokers=3) as running:
         yield running
+
+
+async def test_a_record_is_written_to_the_socket_after_one_turn(cluster: Cluster) -> None:
+    async with cluster.client() as client, client.producer() as producer:
+        await client.admin.create_topic("one-turn", partitions=1)
+        await producer.send("one-turn", b"first")
+        await asyncio.sleep(0)  # the sender is idle again
+        written, send = bytearray(), socket.socket.send
+        with mock.patch.object(socket.socket, "send", lambda self, data: written.extend(data) or send(self, data)):
+            producer.send_nowait("one-turn", b"second")
+            await asyncio.sleep(0)
+        assert b"second" in written
 
 
 @pytest.mark.parametrize("transport", ["lane", "grpc"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 
 import pytest
 
@@ -118,3 +119,20 @@ def test_a_refused_record_behind_values_changes_nothing() -> None:
         builder.append(6, None, "text", [])  # type: ignore[arg-type]
     assert not builder.append(7, None, bytes(400), [])
     assert builder.build() == before
+
+
+def test_a_large_batch_is_sealed_without_a_copy() -> None:
+    builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=MIB)
+    assert builder.append(5, None, b"first", [])
+    assert extended(builder, 5, [b"%1000d" % number for number in range(300)]) == 300
+    assert builder.append(5, b"key", bytes(200_000), [])
+    tracemalloc.start()
+    try:
+        parts = builder.build_parts(producer_id=1, producer_epoch=0, base_sequence=0, is_transactional=False)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 50_000
+    assert len(decode_records(b"".join(parts), check_crc=True)) == 302
+    del parts
+    assert builder.append(5, None, bytes(200_000), [])
