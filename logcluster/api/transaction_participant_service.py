@@ -6,6 +6,7 @@ It writes markers to partitions, and commits or aborts pending group offsets and
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import islice
 from typing import Any, Protocol
 
 from logcluster.api.deadlines import remaining_ms
@@ -71,29 +72,27 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
             InvalidRequest: a marker without an outcome, or too many partitions; nothing was done.
         Cancellation: markers may be written.
         """
-        wanted = [
-            (
-                TransactionEnd(
-                    marker.producer_id,
-                    marker.producer_epoch,
-                    marker.coordinator_epoch,
-                    _outcome(marker),
-                    marker.continues,
-                    marker.number if marker.HasField("number") else None,
-                ),
-                TopicIdPartition(TopicId(item.topic_id), item.partition),
+        wanted: list[tuple[TransactionEnd, TopicIdPartition]] = []
+        counts: list[int] = []
+        for marker in request.markers:
+            end = TransactionEnd(
+                marker.producer_id,
+                marker.producer_epoch,
+                marker.coordinator_epoch,
+                _outcome(marker),
+                marker.continues,
+                marker.number if marker.HasField("number") else None,
             )
-            for marker in request.markers
-            for item in marker.partitions
-        ]
+            partitions = marker.partitions[:]
+            counts.append(len(partitions))
+            wanted += [(end, TopicIdPartition(TopicId(item.topic_id), item.partition)) for item in partitions]
         check_partition_count(wanted)
         # In time for an answer: it names the partitions that hold the others up.
         results = iter(await self._markers.write(wanted, timeout_ms=remaining_ms(context) * 9 // 10))
         response = pb.WriteMarkersResponse()
-        for marker in request.markers:
+        for count in counts:
             errors = response.markers.add().errors
-            for _ in marker.partitions:
-                error = next(results)
+            for error in islice(results, count):
                 if error is None:
                     errors.add()
                 else:

@@ -52,6 +52,7 @@ class CoordinatorStore(Component):
             disk=context.disk,
             on_fault=context.on_fault,
             allowance_ms=context.lifecycle.pauses.allowance_ms,
+            turn_end=context.turn_end,
         )
         runtime.may_be_replaced = lambda shard: context.isolation.successor(shard) is not None
         runtime.on_limit = context.pools.report

@@ -95,8 +95,7 @@ def _read(kind: type[AnyMessage], value: bytes) -> AnyMessage:
 
 
 def _id(value: IdValue) -> bytes:
-    last = value.last
-    return pb.TransactionalIdValue(
+    message = pb.TransactionalIdValue(
         producer_id=value.producer.producer_id,
         producer_epoch=value.producer.producer_epoch,
         first_epoch=value.first_epoch,
@@ -106,19 +105,13 @@ def _id(value: IdValue) -> bytes:
         used_ms=value.used_ms,
         principal=value.principal,
         number=value.producer.number,
-        last=None
-        if last is None
-        else pb.EndedTransaction(
-            producer_id=last.producer.producer_id,
-            producer_epoch=last.producer.producer_epoch,
-            committed=last.outcome == "commit",
-            cause=last.cause,
-            next_producer_id=last.following.producer_id,
-            next_producer_epoch=last.following.producer_epoch,
-            number=last.producer.number,
-            next_number=last.following.number,
-        ),
-    ).SerializeToString()
+    )
+    if (last := value.last) is not None:
+        ended = message.last  # filled in place, because a message that is passed in is copied
+        ended.producer_id, ended.producer_epoch, ended.number = last.producer
+        ended.committed, ended.cause = last.outcome == "commit", last.cause
+        ended.next_producer_id, ended.next_producer_epoch, ended.next_number = last.following
+    return message.SerializeToString()
 
 
 def _id_value(message: pb.TransactionalIdValue) -> IdValue:
@@ -144,21 +137,20 @@ def _id_value(message: pb.TransactionalIdValue) -> IdValue:
 
 
 def _open(value: OpenValue) -> bytes:
-    return pb.OpenTransactionValue(
+    message = pb.OpenTransactionValue(
         state=value.state,
         producer_id=value.producer.producer_id,
         producer_epoch=value.producer.producer_epoch,
-        partitions=[
-            pb.TransactionPartitionSet(topic_id=topic_id, partitions=[key.partition for key in keys])
-            for topic_id, keys in groupby(value.partitions, itemgetter(0))
-        ],
-        groups=value.groups,
+        groups=value.groups or None,
         began_ms=value.began_ms,
         continues=value.continues,
-        queues=map(queue_to_message, value.queues),
+        queues=map(queue_to_message, value.queues) if value.queues else None,
         number=value.producer.number,
         keeps_epoch=value.keeps_epoch,
-    ).SerializeToString()
+    )
+    for topic_id, keys in groupby(value.partitions, itemgetter(0)):
+        message.partitions.add(topic_id=topic_id, partitions=[key.partition for key in keys])
+    return message.SerializeToString()
 
 
 def _open_value(message: pb.OpenTransactionValue) -> OpenValue:

@@ -7,7 +7,7 @@ import pytest
 from support.sim.teams import ANN, with_teams
 
 from logcluster.broker.coordinators import shard_leader
-from logcluster.broker.coordinators.shares import charge_to, current_user
+from logcluster.broker.coordinators.shares import RequestShares, charge_to, current_user
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
 
@@ -55,3 +55,13 @@ async def test_background_work_that_a_request_starts_is_not_charged_to_its_user(
 
     charge_to(ANN)
     assert (current_user(), await asyncio.create_task(background())) == ("ann", "")
+
+
+@pytest.mark.parametrize(("error", "is_free"), [(TimeoutError(), False), (LogClusterError("refused"), True)])
+async def test_a_request_that_times_out_in_the_queue_keeps_its_place(error, is_free):
+    charge_to(ANN)
+    shares, future = RequestShares(), asyncio.get_running_loop().create_future()
+    assert shares.take(future, used=2, total=4)
+    future.set_exception(error)
+    await asyncio.sleep(0)
+    assert shares.take(None, used=3, total=4) == is_free

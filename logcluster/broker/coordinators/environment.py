@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from logcluster.broker.coordinators.listeners import Listeners
@@ -12,6 +12,7 @@ from logcluster.core.coordinators.machine import Coordinator, RecordCodec
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.turn_end import TurnEnd
 
 
 @dataclass(slots=True, kw_only=True)
@@ -32,3 +33,4 @@ class Environment:
     scope: TaskScope
     listeners: Listeners
     allowance_ms: Callable[[], int] = int
+    turn_end: TurnEnd = field(default_factory=TurnEnd)

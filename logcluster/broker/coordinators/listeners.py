@@ -6,8 +6,6 @@ notified, and the request receives its response.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
 from typing import Any, Literal
 
 from logcluster.core.coordinators.machine import Result
@@ -42,16 +40,19 @@ class Listeners(Listener):
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:
         """Tell each of them."""
         for listener in self._listeners:
-            _guard(shard, partial(listener.on_state, shard, state))
+            try:
+                listener.on_state(shard, state)
+            except Exception as error:  # noqa: BLE001 - it is logged
+                _log_failure(shard, error)
 
     def on_committed(self, shard: TopicPartition, key: str, entity: Any, result: Result[Any, Any]) -> None:
         """Tell each of them."""
         for listener in self._listeners:
-            _guard(shard, partial(listener.on_committed, shard, key, entity, result))
+            try:
+                listener.on_committed(shard, key, entity, result)
+            except Exception as error:  # noqa: BLE001 - it is logged
+                _log_failure(shard, error)
 
 
-def _guard(shard: TopicPartition, tell: Callable[[], None]) -> None:
-    try:
-        tell()
-    except Exception as error:
-        log.error("coordinator_listener_failed", partition=str(shard), error=repr(error), exc_info=error)
+def _log_failure(shard: TopicPartition, error: Exception) -> None:
+    log.error("coordinator_listener_failed", partition=str(shard), error=repr(error), exc_info=error)

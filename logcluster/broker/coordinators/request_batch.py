@@ -9,7 +9,6 @@ record that was appended after it was handled; a barrier record is appended if t
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -33,12 +32,8 @@ _PLAIN_SIZE_BYTES_MAX = 4096
 _NEVER_MS: Final = 1 << 62
 
 
-class _Decided(NamedTuple):
-    """A request whose records are in the open batch."""
-
-    request: Request
-    held: Held[Any]
-    result: Result[Any, Any]
+_Decided = tuple[Request, Held[Any], Result[Any, Any]]
+"""A request whose records are in the open batch."""
 
 
 class _Query(NamedTuple):
@@ -63,8 +58,7 @@ class RequestBatchHost(Protocol):
         """One of the runtime's own requests has come to nothing."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Times:
+class Times(NamedTuple):
     """The time of a request batch, in milliseconds."""
 
     now_ms: int
@@ -78,15 +72,15 @@ class RequestBatch:
         self._host = host
         self._codec = codec
         self._times = times
-        self._decided: list[_Decided] = []
+        self._decided: dict[str, _Decided] = {}
+        """By entity."""
         self._records: list[tuple[bytes, bytes | None]] = []
-        self._entities: set[str] = set()
         self._queries: list[_Query] = []
         self._size_bytes = 0
 
     def handle(self, request: Request, held: Held[Any]) -> None:
         """Run one handler."""
-        if request.key in self._entities:
+        if request.key in self._decided:
             self._append()
         try:
             result = request.handler(held.entity, self._times.now_ms, self._times.wall_ms)
@@ -102,7 +96,7 @@ class RequestBatch:
             request.fail(error)
             return
         if result.records:
-            self._add(_Decided(request, held, result))
+            self._add(request, held, result)
             return
         if result.on_appended is not None:
             result.on_appended()
@@ -118,45 +112,44 @@ class RequestBatch:
             self._records.append((BARRIER_KEY, None))
         self._append()
 
-    def _add(self, decided: _Decided) -> None:
-        records = [self._codec.encode(record) for record in decided.result.records]
-        size_bytes = sum(len(key) + len(value or b"") for key, value in records)
+    def _add(self, request: Request, held: Held[Any], result: Result[Any, Any]) -> None:
+        records = list(map(self._codec.encode, result.records))
+        size_bytes = 0
+        for key, value in records:
+            size_bytes += len(key) + len(value or b"")
         if self._records and self._size_bytes + size_bytes > COORDINATOR_BATCH_BYTES_MAX:
             probe("coordinator.batch.full")
             self._append()
-        self._decided.append(decided)
+        self._decided[request.key] = request, held, result
         self._records.extend(records)
-        self._entities.add(decided.request.key)
         self._size_bytes += size_bytes
 
     def _append(self) -> None:
         """Append the open batch, if there is one, and what it decided."""
-        records, decided, queries = self._records, self._decided, self._queries
+        records, decided, queries = self._records, self._decided.values(), self._queries
         if not records:
             return
-        self._records, self._decided, self._queries = [], [], []
-        self._entities.clear()
-        self._size_bytes = 0
+        self._records, self._decided, self._queries = [], {}, []
+        size_bytes, self._size_bytes = self._size_bytes, 0
         try:
-            next_offset = append_records(self._host.leadership, records, self._times.wall_ms)
+            next_offset = append_records(self._host.leadership, records, size_bytes, self._times.wall_ms)
         except LogClusterError as error:
             probe("coordinator.append.refused")
-            for request in (*(item.request for item in decided), *(item.request for item in queries)):
+            for request in (*(item[0] for item in decided), *(item.request for item in queries)):
                 _refuse(request, error, None)
                 if request.future is None:
                     self._host.on_append_refused(request)
             return
         failpoint("coordinator.append.after")
-        for item in decided:
-            held = item.held
-            for record in item.result.records:
+        for request, held, result in decided:
+            for record in result.records:
                 held.entity.replay(record)
             held.last_offset = next_offset
-            item.request.was_appended = True
-            if item.result.on_appended is not None:
-                item.result.on_appended()
-            self._host.on_changed(item.request, held)
-            self._respond_later(item.request, item.result, next_offset)
+            request.was_appended = True
+            if result.on_appended is not None:
+                result.on_appended()
+            self._host.on_changed(request, held)
+            self._respond_later(request, result, next_offset)
         for query in queries:
             self._when_committed(query.request, next_offset, query.settle)
 
@@ -223,13 +216,14 @@ def _refuse_when_proved(request: Request, refusal: LogClusterError, error: LogCl
         _refuse(request, refusal, None)
 
 
-def append_records(leadership: Leadership, records: list[tuple[bytes, bytes | None]], wall_ms: int) -> int:
+def append_records(
+    leadership: Leadership, records: list[tuple[bytes, bytes | None]], size_bytes: int, wall_ms: int
+) -> int:
     """Append records as one batch that must be committed; returns the offset behind it.
 
     Raises:
         LogClusterError: as `Leadership.append`; MessageTooLarge. Nothing was written, but for StorageFailure.
     """
-    size_bytes = sum(len(key) + len(value or b"") for key, value in records)
     batch = build_batch(
         [(wall_ms, key, value, []) for key, value in records],
         compression=Compression.NONE if size_bytes <= _PLAIN_SIZE_BYTES_MAX else Compression.LZ4,

@@ -20,7 +20,7 @@ from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Coordinator, RecordCodec, Result
-from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
+from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import (
     CoordinatorLoadInProgress,
@@ -39,6 +39,8 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.interval import Interval
 from logcluster.runtime.scope import FaultHandler, TaskScope
+from logcluster.runtime.timeouts import Timeouts
+from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.shard_store import ShardStore
 
 Response = TypeVar("Response")
@@ -62,6 +64,7 @@ class CoordinatorRuntime:
     Args:
         store: the broker's store for all kinds of coordinator. Close it after all of them.
         on_fault: called with a task that failed because of a bug or a failed store. The node should stop.
+        turn_end: runs the requests of all shards together, before the broker sends the turn's messages.
 
     Attributes:
         may_be_replaced: requests are refused for a shard for which it returns True.
@@ -79,6 +82,7 @@ class CoordinatorRuntime:
         disk: DiskExecutor,
         on_fault: FaultHandler | None = None,
         allowance_ms: Callable[[], int] = int,
+        turn_end: TurnEnd | None = None,
     ) -> None:
         self.may_be_replaced: Callable[[PartitionRegistration], bool] = lambda _: False
         self.on_limit: Callable[[str, str], None] = lambda _limit, _user: None
@@ -87,6 +91,8 @@ class CoordinatorRuntime:
         self._broker_id = broker_id
         self._clock = clock
         self._image: MetadataImage = EMPTY
+        self._topic: TopicImage | None = None
+        self._timeouts = Timeouts(clock)
         self._shards: dict[TopicIdPartition, Shard] = {}
         self._tasks: dict[TopicIdPartition, asyncio.Task[None]] = {}
         self._is_started = False
@@ -101,6 +107,7 @@ class CoordinatorRuntime:
             scope=self._scope,
             listeners=Listeners(),
             allowance_ms=allowance_ms,
+            turn_end=turn_end or TurnEnd(),
         )
 
     @property
@@ -132,6 +139,7 @@ class CoordinatorRuntime:
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next committed image: begin and end shards, and let groups look at changed topics and rights."""
         before, self._image = self._image.rights, image
+        self._topic = image.topic_by_name(self._topic_name)
         has_other_rights = image.rights.acls is not before.acls or image.rights.users is not before.users
         if not self._is_started:
             return
@@ -157,7 +165,7 @@ class CoordinatorRuntime:
 
     def _follow_hosted(self) -> None:
         """Have a task for every partition of the topic with a replica here, and for no other."""
-        topic = self._image.topic_by_name(self._topic_name)
+        topic = self._topic
         wanted: dict[TopicIdPartition, None] = {}
         if topic is not None:
             for index, registration in topic.partitions.items():
@@ -198,7 +206,7 @@ class CoordinatorRuntime:
         Raises:
             CoordinatorNotAvailable: the topic does not exist, as far as known here.
         """
-        topic = self._image.topic_by_name(self._topic_name)
+        topic = self._topic
         if topic is None:
             raise CoordinatorNotAvailable(f"internal topic {self._topic_name} does not exist yet")
         return partition_of(self._environment.coordinator.shard_key(key), len(topic.partitions))
@@ -211,7 +219,7 @@ class CoordinatorRuntime:
             NotCoordinator: it is not here.
         """
         index = self.shard_index(key)
-        topic = self._image.topic_by_name(self._topic_name)
+        topic = self._topic
         assert topic is not None
         shard = self._shards.get(TopicIdPartition(topic.topic_id, index))
         if shard is None:
@@ -226,7 +234,7 @@ class CoordinatorRuntime:
     def serving_shard_of(self, key: str) -> Shard:
         """As `shard_of`, but also raises CoordinatorNotAvailable if this broker may have been replaced."""
         shard = self.shard_of(key)
-        topic = self._image.topic_by_name(self._topic_name)
+        topic = self._topic
         if topic is not None and self.may_be_replaced(topic.partitions[shard.index]):
             raise CoordinatorNotAvailable("the coordinator is cut off from the other brokers")
         return shard
@@ -281,8 +289,7 @@ class CoordinatorRuntime:
             self.on_limit("coordinator_pending_requests", current_user())
             raise
         try:
-            async with asyncio.timeout((timeout_ms + GRACE_MS) / 1000):
-                return await future
+            return await self._timeouts.wait(future, request.deadline_ms + GRACE_MS)
         except TimeoutError:
             if request.was_appended:
                 raise RequestTimedOut("the coordinator's records were not committed before the timeout") from None
@@ -337,7 +344,7 @@ class CoordinatorRuntime:
 
     def coverage(self, listed: Collection[int]) -> Coverage:
         """Describe a list of these shards. Others that this broker leads are loading, even if they have not begun."""
-        topic = self._image.topic_by_name(self._topic_name)
+        topic = self._topic
         leaders = {} if topic is None else {index: one.leader_id for index, one in topic.partitions.items()}
         others = sorted(leaders.keys() - set(listed))
         return Coverage(

@@ -56,6 +56,7 @@ class ShardLeader:
         self._coordinator, self._codec = environment.coordinator, environment.codec
         self._store, self._clock, self._scope = environment.store, environment.clock, environment.scope
         self._listeners, self._allowance_ms = environment.listeners, environment.allowance_ms
+        self._turn_end = environment.turn_end
         self._waiting: deque[Request] = deque()
         self._ready: deque[Request] = deque()
         self._reading: dict[str, list[Request]] = {}
@@ -208,7 +209,7 @@ class ShardLeader:
     def _want_turn(self) -> None:
         if not self._has_turn and self._ready:
             self._has_turn = True
-            asyncio.get_running_loop().call_soon(self._take_turn)
+            self._turn_end.add_first(self._take_turn)
 
     def _take_turn(self) -> None:
         self._has_turn = False
@@ -319,6 +320,10 @@ class ShardLeader:
             self._note_deadline(request.key, held, not_before_ms=self._clock.monotonic_ms() + RETRY_PAUSE_MS)
 
     # -- time ----------------------------------------------------------------------------------------------------
+
+    def reschedule(self, key: str) -> None:
+        """The deadline of an entity in memory has changed outside a request."""
+        self._note_deadline(key, self.held[key])
 
     def _note_deadline(self, key: str, held: Held[Any], *, not_before_ms: int = 0) -> None:
         deadline_ms = held.entity.next_deadline_ms()

@@ -48,5 +48,7 @@ class RequestShares:
 
 
 def _release(held: Counter[str], user: str, future: asyncio.Future[Any]) -> None:
-    if not future.cancelled():  # a cancelled request stays in the queue
+    error = None if future.cancelled() else future.exception()
+    # A request that was cancelled or has timed out stays in the queue.
+    if not future.cancelled() and not isinstance(error, TimeoutError):
         held[user] -= 1

@@ -116,7 +116,7 @@ class Bench:
         """Every participant knows how the last transaction ended."""
         assert self.entity.open is not None
         producer: ProducerKey = self.entity.open.producer
-        self.accept(self.coordinator.on_notified(self.entity, producer, self.now_ms, self.wall_ms))
+        self.entity.on_notified(producer, self.now_ms)
 
     def expire(self) -> None:
         """What the runtime does when a deadline has come."""

@@ -72,7 +72,7 @@ def test_the_next_one_waits_until_everybody_knows_of_the_last(bench: Bench) -> N
     bench.tell()
     bench.add(producer, 1)
     assert last is not None
-    bench.accept(bench.coordinator.on_notified(bench.entity, last.producer, bench.now_ms, bench.wall_ms))
+    bench.entity.on_notified(last.producer, bench.now_ms)
     assert bench.entity.is_ongoing, "a late word about the last one"
 
 

@@ -133,7 +133,7 @@ def test_a_late_word_about_the_last_transaction_does_not_free_the_next_one(bench
     bench.tell()
     bench.add(second, 0)
     third = bench.end(second)
-    bench.accept(bench.coordinator.on_notified(bench.entity, told, bench.now_ms, bench.wall_ms))
+    bench.entity.on_notified(told, bench.now_ms)
     with pytest.raises(ConcurrentTransactions):
         bench.add(third, 0)
 

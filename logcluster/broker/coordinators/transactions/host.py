@@ -14,6 +14,7 @@ from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, In
 from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
+from logcluster.broker.coordinators.shard_leader import ShardLeader
 from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
 from logcluster.broker.coordinators.transactions.marker_sender import (
     MarkerSender,
@@ -108,6 +109,8 @@ class LocalTransactionHost(Listener):
         self.ended_counts: Counter[tuple[str, str]] = Counter()
         """Transactions with participants, by outcome and cause."""
         self._gathered = AddBatcher(self._add, scope=scope)
+        self._leaders: dict[TopicPartition, ShardLeader] = {}
+        """Of the shards that are served here."""
         runtime.listen(self)
 
     # -- where ids are ---------------------------------------------------------------------------------------------
@@ -123,13 +126,13 @@ class LocalTransactionHost(Listener):
         self._image().check_feature_level(TRANSACTIONS_LEVEL, "transactions")
         return await self._topic.locate(transactional_ids, _checked_id)
 
-    async def _ask(self, transactional_id: str, handler: IdHandler[Response], *, timeout_ms: int) -> Response:
+    def _ask(self, transactional_id: str, handler: IdHandler[Response], timeout_ms: int) -> Awaitable[Response]:
         """Let an id handle a request. No answer, and no refusal, comes from a leader that was deposed unawares.
 
         Raises:
             LogClusterError: as `CoordinatorRuntime.submit`, and what the handler raises.
         """
-        return await self._runtime.submit(transactional_id, handler, timeout_ms=timeout_ms, is_linearizable=True)
+        return self._runtime.submit(transactional_id, handler, timeout_ms=timeout_ms, is_linearizable=True)
 
     # -- producers -------------------------------------------------------------------------------------------------
 
@@ -160,14 +163,7 @@ class LocalTransactionHost(Listener):
 
     async def _init(self, request: InitTransactions, new_producer_id: int | None, *, timeout_ms: int) -> InitResult:
         transactional_id, decide = request.transactional_id, self._coordinator.init
-
-        async def ask(remaining_ms: int) -> InitResult:
-            return await self._ask(
-                transactional_id,
-                lambda entity, *now: decide(entity, request, new_producer_id, *now),
-                timeout_ms=remaining_ms,
-            )
-
+        ask = partial(self._ask, transactional_id, lambda entity, *now: decide(entity, request, new_producer_id, *now))
         must_wait = self._is_continued(transactional_id)
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         return await self._behind_the_last(transactional_id, ask, deadline_ms, must_wait=must_wait)
@@ -285,15 +281,20 @@ class LocalTransactionHost(Listener):
         if transaction.producer_epoch >= TRANSACTION_EPOCH_MAX and not keeps_epoch:
             new_producer_id = await self._new_producer_id(deadline_ms)
         transactional_id = transaction.transactional_id
-        decide = partial(self._coordinator.end, continues=continues, keeps_epoch=keeps_epoch)
 
-        async def ask(remaining_ms: int) -> ProducerKey:
-            return await self._ask(
-                transactional_id,
-                lambda entity, *now: decide(entity, transaction, outcome, new_producer_id, *now),
-                timeout_ms=remaining_ms,
+        def decide(entity: TransactionalId, now_ms: int, wall_ms: int) -> Result[TransactionRecord, ProducerKey]:
+            return self._coordinator.end(
+                entity,
+                transaction,
+                outcome,
+                new_producer_id,
+                now_ms,
+                wall_ms,
+                continues=continues,
+                keeps_epoch=keeps_epoch,
             )
 
+        ask = partial(self._ask, transactional_id, decide)
         must_wait = self._is_continued(transactional_id)
         return await self._behind_the_last(transactional_id, ask, deadline_ms, must_wait=must_wait)
 
@@ -386,27 +387,29 @@ class LocalTransactionHost(Listener):
                     )
 
     def _begin(self, shard: TopicPartition, key: str, value: OpenValue) -> None:
-        try:
-            epoch = self._runtime.shard_of(key).epoch
-        except LogClusterError:
-            epoch = None
-        if epoch is not None:  # otherwise the next leader tells them
-            self.marker_sender.begin(shard, key, value, coordinator_epoch=epoch)
+        leader = self._leaders.get(shard)
+        if leader is not None:  # otherwise the next leader tells them
+            self.marker_sender.begin(shard, key, value, coordinator_epoch=leader.leadership.leader_epoch)
 
     def on_state(self, shard: TopicPartition, state: ShardState) -> None:
         """Go on with what an earlier leader decided; leave what the next one goes on with."""
         if state == "standby":
+            self._leaders.pop(shard, None)
             self.marker_sender.leave(shard)
         elif state == "active":
             for served in self._runtime.shards:
-                if served.index == shard.partition:
+                if served.index == shard.partition and served.leader is not None:
+                    self._leaders[shard] = served.leader
                     for key, held in served.held.items():
                         if held.entity.is_ending:
                             self._begin(shard, key, held.entity.open)
 
     def _on_notified(self, pending: PendingMarkers) -> None:
-        producer, decide = ProducerKey(*pending.transaction[1:]), self._coordinator.on_notified
-        self._runtime.post(pending.transaction.transactional_id, lambda entity, *now: decide(entity, producer, *now))
+        """This is not recorded, so it needs no request."""
+        leader, key = self._leaders[pending.shard], pending.transaction.transactional_id
+        if key in leader.held:
+            leader.held[key].entity.on_notified(pending.producer, self._clock.monotonic_ms())
+            leader.reschedule(key)
 
     # -- ids that nobody uses ----------------------------------------------------------------------------------------
 

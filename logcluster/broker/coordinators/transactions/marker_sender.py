@@ -16,7 +16,7 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 from logcluster.core.coordinators.transactions.records import OpenValue
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.model.backoff import Backoff
+from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import (
     GroupIdNotFound,
     LogClusterError,
@@ -30,6 +30,7 @@ from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.timeouts import Timeouts
 
 log = get_logger("transactions")
 
@@ -61,13 +62,14 @@ class PendingMarkers:
     """
 
     __slots__ = ("began_ms", "continues", "coordinator_epoch", "groups", "is_long", "keeps_epoch", "outcome",
-                 "partitions", "pauses", "queues", "shard", "transaction", "waiters")  # fmt: skip
+                 "partitions", "pause_count", "producer", "queues", "shard", "transaction", "waiters")  # fmt: skip
 
     def __init__(
         self, shard: TopicPartition, transaction_id: str, value: OpenValue, *, coordinator_epoch: int, now_ms: int
     ) -> None:
         self.shard = shard
         self.coordinator_epoch = coordinator_epoch
+        self.producer = value.producer
         self.transaction = TransactionIdentity(transaction_id, *value.producer)
         self.outcome: Outcome = "commit" if value.state == "committing" else "abort"
         self.continues = value.continues
@@ -77,7 +79,7 @@ class PendingMarkers:
         self.queues = dict.fromkeys(value.queues)
         self.began_ms = now_ms
         self.is_long = False
-        self.pauses = Backoff(PAUSE_MS_MIN, PAUSE_MS_MAX)
+        self.pause_count = 0
         self.waiters: list[asyncio.Future[WaitResult]] = []
 
     @property
@@ -152,6 +154,7 @@ class MarkerSender:
         self._image = image
         self._clock = clock
         self._scope = scope
+        self._timeouts = Timeouts(clock)
         self._on_notified = on_notified
         self._pending: dict[str, PendingMarkers] = {}
         self._brokers: dict[_Address, _Broker] = {}
@@ -170,14 +173,14 @@ class MarkerSender:
         """Start notifying the participants of a transaction whose outcome is committed."""
         before = self._pending.get(transactional_id)
         if before is not None:
-            if before.coordinator_epoch >= coordinator_epoch and before.transaction[1:] == value.producer:
+            if before.coordinator_epoch >= coordinator_epoch and before.producer == value.producer:
                 return
             before.settle("moved")
         pending = PendingMarkers(
             shard, transactional_id, value, coordinator_epoch=coordinator_epoch, now_ms=self._clock.monotonic_ms()
         )
         self._pending[transactional_id] = pending
-        self._send(pending, list(pending.partitions))
+        self._send(pending, value.partitions)
         for group in pending.groups:
             self._scope.spawn(self._notify_group(pending, group), name="group")
         for queue in pending.queues:
@@ -196,8 +199,7 @@ class MarkerSender:
         waiter: asyncio.Future[WaitResult] = asyncio.get_running_loop().create_future()
         pending.waiters.append(waiter)
         try:
-            async with asyncio.timeout(timeout_ms / 1000):
-                return await waiter
+            return await self._timeouts.wait(waiter, self._clock.monotonic_ms() + timeout_ms)
         except TimeoutError:
             return "late"
         finally:
@@ -228,7 +230,8 @@ class MarkerSender:
             self._send(pending, partitions)
 
     async def _pause(self, pending: PendingMarkers) -> None:
-        await self._clock.sleep_ms(pending.pauses.next_ms())
+        pending.pause_count += 1
+        await self._clock.sleep_ms(doubled_ms(PAUSE_MS_MIN, PAUSE_MS_MAX, times=pending.pause_count - 1))
 
     def _is_current(self, pending: PendingMarkers) -> bool:
         return self._pending.get(pending.transaction.transactional_id) is pending
@@ -288,8 +291,10 @@ class MarkerSender:
             self._scope.spawn(self._send_again(pending, partitions), name="again")
 
     def _on_marker_written(self, marker: Marker) -> None:
-        marker.pending.partitions.pop(marker.partition, None)
-        self._finish(marker.pending)
+        pending, partition = marker
+        pending.partitions.pop(partition, None)
+        if not pending.partitions:
+            self._finish(pending)
 
     # -- groups ----------------------------------------------------------------------------------------------------
 

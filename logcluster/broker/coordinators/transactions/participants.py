@@ -7,6 +7,8 @@ Participants on this broker are notified without an RPC.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Protocol
 
 import grpc
@@ -22,7 +24,6 @@ from logcluster.model.ids import Endpoint
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
-from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as public_pb
 from logcluster.wire.status import error_from_detail, error_from_rpc
 from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction_to_message
 from logcluster.wire.transaction_records import queue_to_message
@@ -91,41 +92,31 @@ class ClusterParticipants:
                 [(_end(pending), partition) for pending, partition in markers],
                 timeout_ms=timeout_ms,
             )
-        by_transaction: dict[PendingMarkers, list[int]] = {}
-        for index, marker in enumerate(markers):
-            by_transaction.setdefault(marker.pending, []).append(index)
-        request = pb.WriteMarkersRequest(
-            markers=[
-                pb.TransactionMarker(
-                    producer_id=pending.transaction.producer_id,
-                    producer_epoch=pending.transaction.producer_epoch,
-                    coordinator_epoch=pending.coordinator_epoch,
-                    outcome=OUTCOME_TO_MESSAGE[pending.outcome],
-                    continues=pending.continues,
-                    number=pending.transaction.number if pending.keeps_epoch else None,
-                    partitions=[
-                        public_pb.TransactionPartition(
-                            topic_id=markers[index].partition.topic_id, partition=markers[index].partition.partition
-                        )
-                        for index in indexes
-                    ],
-                )
-                for pending, indexes in by_transaction.items()
-            ]
-        )
+        request = pb.WriteMarkersRequest()
+        counts: list[int] = []
+        for pending, of_transaction in groupby(markers, itemgetter(0)):
+            producer_id, producer_epoch, number = pending.producer
+            partitions = request.markers.add(
+                producer_id=producer_id,
+                producer_epoch=producer_epoch,
+                coordinator_epoch=pending.coordinator_epoch,
+                outcome=OUTCOME_TO_MESSAGE[pending.outcome],
+                continues=pending.continues,
+                number=number if pending.keeps_epoch else None,
+            ).partitions
+            for _, (topic_id, partition) in of_transaction:
+                partitions.add(topic_id=topic_id, partition=partition)
+            counts.append(len(partitions))
         stub = self._stub_of(broker_id)
         try:
             response = await stub.WriteMarkers(request, timeout=timeout_ms / 1000)
         except grpc.aio.AioRpcError as error:
             raise error_from_rpc(error) from error
-        results: list[LogClusterError | None] = [None] * len(markers)
-        for indexes, result in zip(by_transaction.values(), response.markers, strict=False):
-            for index, detail in zip(indexes, result.errors, strict=False):
-                if detail.code != 0:
-                    results[index] = error_from_detail(detail)
-        if [len(indexes) for indexes in by_transaction.values()] != [len(result.errors) for result in response.markers]:
+        results = [result.errors for result in response.markers]
+        if counts != list(map(len, results)):
             raise UnknownServerError("the response does not have one result for each requested marker")
-        return results
+        # Iterating over a repeated field ends with an exception, which costs more than a slice.
+        return [error_from_detail(detail) if detail.code else None for details in results for detail in details[:]]
 
     async def end_offsets(
         self, transaction: TransactionIdentity, outcome: Outcome, group: str, *, timeout_ms: int

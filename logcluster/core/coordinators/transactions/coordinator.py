@@ -45,13 +45,11 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import TRANSACTION_TOPIC
-from logcluster.model.limits import INSTANCE_ID_BYTES_MAX, TRANSACTION_EPOCH_MAX, TRANSACTION_PAUSE_MS_MAX
+from logcluster.model.limits import INSTANCE_ID_BYTES_MAX, TRANSACTION_EPOCH_MAX
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity, name_of
 
-COMPLETED_RETENTION_MS: Final = 1_000
-"""An ended transaction whose producer begins no other one for so long is taken out of the log."""
 REASONS: Final[dict[EndCause, str]] = {
     "producer": "",
     "timeout": "it exceeded its timeout",
@@ -240,25 +238,6 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             probe("transactions.unannounced.refused")
             raise InvalidTransactionState("the producer has not added the partition or group to its open transaction")
         return Result(response=producer.number)
-
-    def on_notified(self, entity: TransactionalId, producer: ProducerKey, now_ms: int, _wall_ms: int) -> AnyResult:
-        """Every participant knows how a transaction ended: let the next one begin.
-
-        One that continues it may have begun before. It has its whole time, whenever its producer began it.
-        """
-        transaction = entity.open
-        if transaction is None or transaction.producer != producer or not entity.is_ending:
-            return Result(response=None)
-
-        pause_ms = COMPLETED_RETENTION_MS
-        if transaction.continues and entity.value is not None:
-            pause_ms = TRANSACTION_PAUSE_MS_MAX + entity.value.timeout_ms
-
-        def note() -> None:
-            entity.is_notified = True
-            entity.wait_until(now_ms + pause_ms)
-
-        return Result(response=None, on_appended=note)
 
     # -- ends ------------------------------------------------------------------------------------------------------
 

@@ -17,9 +17,11 @@ from logcluster.core.coordinators.transactions.records import (
 )
 from logcluster.model.errors import InvalidRequest, InvalidTransactionState, TransactionalIdNotFound
 from logcluster.model.invariants import invariant
-from logcluster.model.limits import TRANSACTION_EPOCH_MAX, TRANSACTIONAL_ID_BYTES_MAX
+from logcluster.model.limits import TRANSACTION_EPOCH_MAX, TRANSACTION_PAUSE_MS_MAX, TRANSACTIONAL_ID_BYTES_MAX
 from logcluster.model.transactions import Outcome, TransactionIdentity
 
+COMPLETED_RETENTION_MS: Final = 1_000
+"""An ended transaction whose producer begins no other one for so long is taken out of the log."""
 _KEY_SIZE_BYTES: Final = 256
 """So much of what is put aside counts as one key."""
 
@@ -118,6 +120,20 @@ class TransactionalId(Entity[TransactionRecord]):
     def on_loaded(self, now_ms: int) -> None:
         """An open transaction is looked at soon: only then the wall clock is known, by which its age is measured."""
         self.deadline_ms = 0 if self.is_ongoing else None
+
+    def on_notified(self, producer: ProducerKey, now_ms: int) -> None:
+        """Every participant knows how a transaction ended: let the next one begin.
+
+        One that continues it may have begun before. It has its whole time, whenever its producer began it.
+        """
+        transaction = self.open
+        if transaction is None or transaction.producer != producer or not self.is_ending:
+            return
+        self.is_notified = True
+        if transaction.continues and self.value is not None:
+            self.deadline_ms = now_ms + TRANSACTION_PAUSE_MS_MAX + self.value.timeout_ms
+        else:
+            self.deadline_ms = now_ms + COMPLETED_RETENTION_MS
 
     def next_deadline_ms(self) -> int | None:
         """When `TransactionCoordinator.expire` has something to do."""

@@ -117,7 +117,8 @@ def test_the_next_coordinator_goes_on_telling() -> None:
         told: list[Any] = []
         host: Any = object.__new__(LocalTransactionHost)
         held = {"payments": SimpleNamespace(entity=SimpleNamespace(is_ending=True, open="what is open"))}
-        host._runtime = SimpleNamespace(shards=[SimpleNamespace(index=0, held=held)])
+        host._runtime = SimpleNamespace(shards=[SimpleNamespace(index=0, leader=object(), held=held)])
+        host._leaders = {}
         host._begin = lambda *what: told.append(what)
         host.on_state(TopicPartition("__transaction_state", 0), "active")
         return bool(told)
