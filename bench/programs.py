@@ -73,10 +73,10 @@ class CheckedLog:
         self._acknowledged += figures["acknowledged"]
         return figures
 
-    def warm_up(self, logs: int, **step: float) -> None:
-        """Run a step, and go on until 99% of the logs have had their first write, which may create files."""
+    def warm_up(self, logs: int, *, records_per_log: int = 5, **step: float) -> None:
+        """Run a step, and go on until the logs have had their costly first writes. The default reaches 99%."""
         self.step(**step)
-        while self._acknowledged < 5 * logs:
+        while self._acknowledged < records_per_log * logs:
             self.step(**{**step, "seconds": 0.5})
 
     def verify(self) -> None:

@@ -113,6 +113,8 @@ def _spread(plan: Plan, turn: Turn, servers: Servers) -> Iterator[Measurement]:
             continue
         with _new_log(plan, servers, Client(turn.system, [f"-logs={logs}", f"-consume={consume}", *arguments])) as log:
             log.warm_up(logs, **step, seconds=plan.seconds * LEAD_IN_SHARE)
+            if driver == "amqp":  # until even the slower channels have used every queue
+                log.warm_up(logs, records_per_log=CALLERS * 5 // 4, **step, seconds=plan.seconds * LEAD_IN_SHARE)
             servers.check_replicas(turn.fsync)
             figures = _measured(plan, servers, log, **step)
             yield Measurement(turn.system, turn.fsync, CALLER_SIZE_BYTES, 0, turn.round, **figures, shape=name)

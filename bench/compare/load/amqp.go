@@ -23,7 +23,7 @@ type queues struct {
 	names               []string
 	nodes               []*amqp091.Connection
 	admins              []*amqp091.Channel
-	channels            map[int]*amqp091.Channel
+	callers             map[int]func([]byte)
 	unconsumed          chan struct{}
 	confirmed, consumed atomic.Int64
 }
@@ -38,7 +38,7 @@ func dial(urls []string) (nodes []*amqp091.Connection) {
 func inTurn[T any](choices []T, number int) T { return choices[number%len(choices)] }
 
 func openQueues(t target) driver {
-	q := &queues{target: t, nodes: dial(t.addresses), channels: map[int]*amqp091.Channel{}}
+	q := &queues{target: t, nodes: dial(t.addresses), callers: map[int]func([]byte){}}
 	for _, node := range q.nodes {
 		q.admins = append(q.admins, must(node.Channel()))
 	}
@@ -68,18 +68,26 @@ func (q *queues) acknowledge(deliveries <-chan amqp091.Delivery) {
 }
 
 func (q *queues) caller(number int) func([]byte) {
-	channel, found := q.channels[number]
-	if !found {
-		channel = must(inTurn(q.nodes, number).Channel())
-		check(channel.Confirm(false))
-		q.channels[number] = channel
+	if q.callers[number] == nil {
+		q.callers[number] = q.newCaller(must(inTurn(q.nodes, number).Channel()))
 	}
+	return q.callers[number]
+}
+
+func (q *queues) newCaller(channel *amqp091.Channel) func([]byte) {
+	check(channel.Confirm(false))
+	// RabbitMQ registers a channel with each queue on first use. Visiting all queues first lets a warm-up cover that.
+	unvisited := rand.Perm(q.logs)
 	return func(value []byte) {
+		queue := rand.IntN(q.logs)
+		if len(unvisited) > 0 {
+			queue, unvisited = unvisited[0], unvisited[1:]
+		}
 		if q.consume {
 			q.unconsumed <- struct{}{}
 		}
 		message := amqp091.Publishing{DeliveryMode: amqp091.Persistent, Body: value}
-		if !must(channel.PublishWithDeferredConfirm("", q.names[rand.IntN(q.logs)], false, false, message)).Wait() {
+		if !must(channel.PublishWithDeferredConfirm("", q.names[queue], false, false, message)).Wait() {
 			log.Panic("the queue rejected a message")
 		}
 		q.confirmed.Add(1)
