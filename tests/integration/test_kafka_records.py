@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+from random import Random
 from typing import Any
 
 import pytest
@@ -347,3 +348,23 @@ async def test_a_size_limit_of_zero_returns_only_the_first_batch(limit: str) -> 
         setattr(request if limit == "max_bytes" else request.topics[0].partitions[0], limit, 0)
         (part,) = parts_of(await client.ask(FETCH_MESSAGES, request, 12))
         assert len(part.records) == len(batch(b"a"))
+
+
+@pytest.mark.parametrize("timestamp_type", ["CreateTime", "LogAppendTime"])
+async def test_large_batches_are_checked_and_corrected_as_views_of_their_request(timestamp_type: str) -> None:
+    records = [(1_000, b"k", Random(index).randbytes(1_000), []) for index in range(80)]
+    async with KafkaWorld(**{"cleanup.policy": "compact", "message.timestamp.type": timestamp_type}) as kafka:
+        client = await kafka.connect()
+        for codec in Compression:
+            keyless = build_batch([*records, (1_000, None, b"v", [])], compression=codec)
+            sound = build_batch(records, compression=codec)
+            untimed = seal(read_header(sound)._replace(max_timestamp_ms=-1), sound[HEADER_SIZE_BYTES:])
+            request = client.records((0, keyless), (0, sound), (0, untimed), version=13)
+            refused, *accepted = (await client.ask(PRODUCE_MESSAGES, request, 13)).responses[0].partition_responses
+            assert [one.batch_index for one in refused.record_errors] == [80]
+            assert [one.error_code for one in accepted] == [0, 0]
+            for ack in accepted:
+                log = kafka.world[1].partition().log
+                stored = log.read(ack.base_offset, size_bytes_max=1, end_offset=log.log_end_offset).data
+                assert [one.value for one in decode_records(stored)] == [one[2] for one in records]
+                assert read_header(stored).max_timestamp_ms == max(1_000, ack.log_append_time_ms)

@@ -6,7 +6,7 @@ The error of one partition is returned in its part of the response. The gRPC sta
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sized
 from functools import partial
 from typing import Any, Final
 
@@ -95,7 +95,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             if not future.done():
                 future.set_result(response)
 
-        call, response = self._open(request, caller, answer)
+        call, response = self._open(request, request.partitions, caller, answer)
         for start in range(0, len(request.partitions), PARTITIONS_PER_TURN):
             if start:
                 await self._turns.next()
@@ -110,8 +110,9 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         self, request: pb.ProduceRequest, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
     ) -> None:
         """As `Produce`, for a carrier that needs no task per call, and a request that is quick to parse."""
-        call, response = self._open(request, caller, answer)
-        self._produce.append(call, _batches(request.partitions[:], response))
+        items = request.partitions
+        call, response = self._open(request, items, caller, answer)
+        self._produce.append(call, _batches(items[:], response))  # a list is iterated faster
         if self._quotas is not None and self._quotas.is_on:
             self._measure(self._quotas, request, call, response)
         call.end()
@@ -131,13 +132,13 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                 call.on_end = partial(_answer_late, quotas, call.deadline_ms, response, call.on_end)
 
     def _open(
-        self, request: pb.ProduceRequest, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
+        self, request: pb.ProduceRequest, items: Sized, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
     ) -> tuple[ProduceCall, pb.ProduceResponse]:
         acks_all = _IS_ACKS_ALL.get(request.acks)
         if acks_all is None:
             raise InvalidRequiredAcks(acks=request.acks)
-        if len(request.partitions) > 1:
-            check_partition_count(request.partitions)
+        if len(items) > 1:
+            check_partition_count(items)
         if self._quotas is not None and self._quotas.is_refusing:
             self._quotas.producing(caller)
         response = pb.ProduceResponse()
@@ -353,10 +354,11 @@ def _fetch_partition(item: pb.FetchPartition, is_committed_only: bool, client: C
 
 def _batches(items: list[pb.PartitionProduce], response: pb.ProduceResponse) -> list[IncomingBatch]:
     """Decode partitions of a request, and add their parts to the response."""
-    batches = []
+    batches, acks = [], response.partitions
     for item in items:
         topic, partition, data = item.topic, item.partition, item.batch  # every access to a field copies it
-        ack = response.partitions.add(topic=topic, partition=partition)
+        ack = acks.add()
+        ack.topic, ack.partition = topic, partition
         leader_epoch = item.leader_epoch if item.HasField("leader_epoch") else None
         batch = IncomingBatch(topic, partition, item.topic_id, data, leader_epoch, ack)
         if not data and item.records.records:

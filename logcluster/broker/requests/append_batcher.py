@@ -96,13 +96,15 @@ class AppendBatcher:
         newest_ms_max: int,
     ) -> None:
         producers = partition.producers
+        leadership: Leadership | None = None
         accepted: list[IncomingBatch] = []
         contents: list[NewBatch] = []
         size_bytes = 0
         new_users: dict[int, str] = {}
         for batch in batches:
             try:
-                leadership = partition.require_leader(batch.leader_epoch)
+                if leadership is None or batch.leader_epoch not in (None, leadership.leader_epoch):
+                    leadership = partition.require_leader(batch.leader_epoch)
                 if leadership.full_queues:
                     _check_queues(leadership, batch.call.caller, batch.header)
                 if batch.keys is not None:
@@ -128,7 +130,7 @@ class AppendBatcher:
             ):
                 accepted.append(batch)
                 contents.append((batch.data, header))
-        if accepted:
+        if accepted and leadership is not None:
             _append_together(leadership, accepted, contents, times)
         if new_users:
             producers.set_users(new_users)

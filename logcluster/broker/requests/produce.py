@@ -141,7 +141,7 @@ class ProduceHandler:
             is_announced: the producer has told the coordinator of the partitions; see `TransactionJoiner.join`.
             on_append: called as soon as a batch has its `position`.
         """
-        timeout_ms = min(timeout_ms or REQUEST_DEADLINE_MS_DEFAULT, DEADLINE_MS_MAX)
+        timeout_ms = DEADLINE_MS_MAX if timeout_ms > DEADLINE_MS_MAX else timeout_ms or REQUEST_DEADLINE_MS_DEFAULT
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # Without names, which take as long as the rest.
         return ProduceCall(
