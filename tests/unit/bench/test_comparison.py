@@ -145,7 +145,7 @@ def test_the_spread_load_is_published_beside_earlier_results(
     generator = tmp_path / "generator"
     generator.write_text(f"#!{sys.executable} -S{GENERATOR}")
     generator.chmod(0o755)
-    servers = Servers([], lambda _: [Client("rabbitmq", ["-driver=rabbitmq"])], amqp_urls=["1000"])
+    servers = Servers([], lambda _: [Client("rabbitmq", ["-driver=rabbitmq"])], amqp_urls=["100000"])
     monkeypatch.setitem(SYSTEMS, "rabbitmq", fake_system("", 0)._replace(start=lambda *_: nullcontext(servers)))
     monkeypatch.setattr(installs, "generator", lambda _: str(generator))
     earlier = Results("", "", measurements=[FAST])
