@@ -21,7 +21,6 @@ whole directory.
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
@@ -46,7 +45,7 @@ from logcluster.storage.checkpoints import (
 )
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
-from logcluster.storage.journal.replay import StoredJournal, discard_journal
+from logcluster.storage.journal.replay import StoredJournal, discard_journal, replay
 from logcluster.storage.journal.writer import Journal
 from logcluster.storage.last_run import LastRun, TornMarks, UnverifiedLogs, note_boot
 from logcluster.storage.log import PartitionLog
@@ -202,7 +201,8 @@ class LogManager:
 
         def open_log(name: str) -> OpenedLog:
             if journal.writes:
-                journal.replay(_key_of(self._metadata_of(name)), join(self.directory, name))
+                segments = journal.writes.get(_key_of(self._metadata_of(name)), {})
+                replay(self._filesystem, join(self.directory, name), segments)
             return self._open_log(name, last.context(name), last.checkpoint(name))
 
         # After a clean stop nothing is synced, and threads would only be in one another's way.
@@ -222,14 +222,19 @@ class LogManager:
         note_boot(self._filesystem, self.directory, last.boot_id)
 
     def _create_journal(self, size_bytes_max: int, seed: bytes) -> None:
-        self.journal = Journal(
-            self._filesystem,
-            self.directory,
-            size_bytes_max=size_bytes_max,
-            seed=seed,
-            space=self.space,
-            check_usable=self._check_usable,
-        )
+        try:
+            self.journal = Journal(
+                self._filesystem,
+                self.directory,
+                size_bytes_max=size_bytes_max,
+                seed=seed,
+                space=self.space,
+                check_usable=self._check_usable,
+            )
+        except OSError as error:
+            if not is_disk_full(error):
+                raise
+            _log.warning("journal_not_created", path=self.directory)
 
     def _check_usable(self) -> None:
         if self.failure is not None:
@@ -296,6 +301,7 @@ class LogManager:
 
         Raises:
             CorruptLog: the partition's log is quarantined.
+            DiskFull: there is no room to void the journal entries of its previous log.
             StorageFailure: the directory has stopped.
         """
         self._check_usable()
@@ -390,6 +396,7 @@ class LogManager:
         stale = self._logs.get(key)
         if stale is not None:
             stale.close(clean=False)
+            log.files.sync_lock = stale.files.sync_lock  # the journal waits on this one
         checkpoint = self._stored.get(log.directory_name, PartitionCheckpoint())
         log.high_watermark = min(max(checkpoint.high_watermark, log.log_start_offset), log.log_end_offset)
         self._logs[key] = log
@@ -525,13 +532,9 @@ class LogManager:
 
     def _retire_journal(self) -> bool:
         try:
-            if self.journal is not None and self.failure is None:
-                self.journal.retire()
+            return self.journal is None or (self.failure is None and self.journal.retire())
         except OSError as error:
-            if error.errno in (errno.EMFILE, errno.ENFILE):
-                return False  # the entries stay valid, and the next checkpoint tries again
             raise self.fail(storage_failure(error, self.directory)) from error
-        return True
 
     def stored_recovery_point(self, log: PartitionLog) -> int:
         """The recovery point of a log that a restart would find."""

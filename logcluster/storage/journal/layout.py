@@ -3,11 +3,12 @@
     journal/<salt>.journal                           entries, from the first byte on
     journal/<topic id>-<partition>-<epoch>.fence     empty; voids the log's entries up to this fence epoch
 
-    entry: salt 8 | CRC-32C of the rest 4 | size of the data 4 | fence epoch 8 | topic id 16 | partition 4
-           | base offset of the segment 8 | position in the segment 8 | data                      (all big-endian)
+    entry: salt 8 | size of the data 4 | fence epoch 8 | topic id 16 | partition 4 | base offset of the segment 8
+           | position in the segment 8 | data | CRC-32C of all that 4                             (all big-endian)
 
 A file is reused under a new salt, which invalidates its old entries at once. The salt is random and never leaves the
 disk, so a reader can search for the next entry after a damaged one, and a user's record cannot pass for an entry.
+The checksum covers the salt, because a torn write can put a new salt in front of the rest of an old entry.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ JOURNAL_SUFFIX: Final = ".journal"
 SALT_SIZE_BYTES: Final = 8
 DATA_SIZE_BYTES_MAX: Final = 64 * KIB
 """Writing more than this twice costs more than a sync of its own."""
-PREFIX: Final = Struct(">8sI")
-FIELDS: Final = Struct(">IQ16sIQQ")
+HEADER: Final = Struct(">8sIQ16sIQQ")
+CHECKSUM: Final = Struct(">I")
 _FILE_NAME: Final = re.compile(r"([0-9a-f]{16})\.journal")
 _FENCE_NAME: Final = re.compile(r"([0-9a-f]{32})-([0-9]+)-([0-9]+)\.fence")
 
@@ -70,14 +71,13 @@ def read_fences(names: Iterable[str]) -> dict[TopicIdPartition, int]:
 
 def read_entries(content: bytes | bytearray, salt: bytes, start: int = 0) -> Iterator[Entry]:
     """The valid entries of a file, from position `start` on. Torn and damaged ones are skipped."""
-    while 0 <= (start := content.find(salt, start)) <= len(content) - PREFIX.size - FIELDS.size:
-        _, crc = PREFIX.unpack_from(content, start)
-        fields = start + PREFIX.size
-        size_bytes, fence_epoch, topic_id, partition, base_offset, position = FIELDS.unpack_from(content, fields)
-        end = fields + FIELDS.size + min(size_bytes, DATA_SIZE_BYTES_MAX)
-        if crc32c(content[fields:end]) != crc:
+    while 0 <= (start := content.find(salt, start)) <= len(content) - HEADER.size:
+        _, size_bytes, fence_epoch, topic_id, partition, base_offset, position = HEADER.unpack_from(content, start)
+        data_end = start + HEADER.size + min(size_bytes, DATA_SIZE_BYTES_MAX)
+        end = data_end + CHECKSUM.size
+        if CHECKSUM.pack(crc32c(content[start:data_end])) != content[data_end:end]:
             start += 1
             continue
-        key, data = TopicIdPartition(topic_id, partition), bytes(content[fields + FIELDS.size : end])
+        key, data = TopicIdPartition(topic_id, partition), bytes(content[start + HEADER.size : data_end])
         yield Entry(key, fence_epoch, base_offset, position, data, range(start, end))
         start = end

@@ -7,20 +7,32 @@ can be repeated. A skipped entry may leave a hole, which recovery treats like an
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
+from typing import Protocol
 
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.ballast import DELETED_MARK
-from logcluster.storage.checkpoints import read_whole
-from logcluster.storage.filesystem import Filesystem, join
+from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, read_entries, read_fences, salt_of
 from logcluster.storage.segment import Segment
 
 Write = tuple[int, bytes]
 """A position in a segment, and the bytes that belong there."""
+
+
+class _Readable(Protocol):
+    def open(self, path: str) -> File: ...
+    def is_dir(self, path: str) -> bool: ...
+    def list(self, path: str) -> list[str]: ...
+
+
+def journal_names(filesystem: _Readable, log_directory: str) -> list[str]:
+    """The journal's files. No entry becomes void while these stay the same."""
+    directory = join(log_directory, JOURNAL_DIRECTORY)
+    return filesystem.list(directory) if filesystem.is_dir(directory) else []
 
 
 class StoredJournal:
@@ -34,16 +46,16 @@ class StoredJournal:
         OSError: the journal cannot be read.
     """
 
-    def __init__(self, filesystem: Filesystem, log_directory: str) -> None:
+    def __init__(self, filesystem: _Readable, log_directory: str) -> None:
         self.writes: dict[TopicIdPartition, dict[int, list[Write]]] = {}
         self.skipped_bytes = 0
-        self._filesystem = filesystem
+        self.names = journal_names(filesystem, log_directory)
+        self._fences = read_fences(self.names)
         directory = join(log_directory, JOURNAL_DIRECTORY)
-        names = filesystem.list(directory) if filesystem.is_dir(directory) else []
-        self._fences = read_fences(names)
-        for name in names:
+        for name in self.names:
             if (salt := salt_of(name)) is not None:
-                self._read(read_whole(filesystem, join(directory, name)) or b"", salt)
+                with closing(filesystem.open(join(directory, name))) as file:
+                    self._read(file.read_at(0, file.size()), salt)
 
     def _read(self, content: bytes, salt: bytes) -> None:
         end = 0
@@ -54,27 +66,32 @@ class StoredJournal:
                 segments = self.writes.setdefault(entry.key, defaultdict(list))
                 segments[entry.base_offset].append((entry.position, entry.data))
 
-    def replay(self, key: TopicIdPartition, directory: str) -> None:
-        """Write and sync the entries of the log in `directory`; on any thread.
 
-        Raises:
-            OSError: the disk failed.
-        """
-        for base_offset, writes in self.writes.get(key, {}).items():
-            segment = Segment(self._filesystem, directory, base_offset)
-            if not self._filesystem.exists(segment.path):
-                self._filesystem.sync_dir(directory)  # a deleted segment must not return without its entries
-                continue
-            probe("storage.journal.replayed")
-            with closing(segment.open_for_append()) as file:
-                with segment.keeping_last_write():
-                    for position, data in _joined(writes):
-                        file.write_at(position, data)
-                failpoint("storage.journal.replay.before_sync")
-                file.sync()
+def replay(filesystem: Filesystem, directory: str, segments: Mapping[int, Sequence[Write]]) -> None:
+    """Write and sync the entries of the log in `directory`; on any thread.
+
+    Raises:
+        OSError: the disk failed.
+    """
+    for base_offset, writes in segments.items():
+        segment = Segment(filesystem, directory, base_offset)
+        if not filesystem.exists(segment.path):
+            filesystem.sync_dir(directory)  # a deleted segment must not return without its entries
+            continue
+        probe("storage.journal.replayed")
+        last_write_ms, was_lost = segment.last_write_ms, False
+        with closing(segment.open_for_append()) as file:
+            for position, data in joined(writes):
+                was_lost = was_lost or file.read_at(position, len(data)) != data
+                file.write_at(position, data)  # always, because a failed sync leaves data only in the page cache
+            # The time of a lost write is lost too, and retention must not age its records by an earlier one.
+            filesystem.set_modified_ms(segment.path, max(last_write_ms, segment.last_write_ms if was_lost else 0))
+            failpoint("storage.journal.replay.before_sync")
+            file.sync()
 
 
-def _joined(writes: Sequence[Write]) -> Iterator[tuple[int, bytearray]]:
+def joined(writes: Sequence[Write]) -> Iterator[tuple[int, bytearray]]:
+    """Merge adjacent writes, of which there is at least one."""
     start, run = writes[0][0], bytearray()
     for position, data in writes:
         if position != start + len(run):

@@ -13,23 +13,26 @@ Invariants:
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import threading
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
+from logcluster.model.errors import DiskFull
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.probes import probe
 from logcluster.record.checksum import crc_of
+from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.journal.layout import (
+    CHECKSUM,
     DATA_SIZE_BYTES_MAX,
-    FIELDS,
+    HEADER,
     JOURNAL_DIRECTORY,
-    PREFIX,
     SALT_SIZE_BYTES,
     fence_name,
     file_name,
@@ -43,6 +46,7 @@ GROWTH_BYTES_MAX: Final = 8 * MIB
 RESERVE_SHARE: Final = 4
 """The journal is at most a quarter as large as the disk's reserve."""
 OPEN_FILES_MAX: Final = 32
+_log = get_logger("node")
 
 
 class HasLog(Protocol):
@@ -129,15 +133,19 @@ class Journal:
         self._check_usable = check_usable
         self._fence_epoch = 0
         self._retiring = threading.RLock()
+        self._syncing = threading.Lock()
+        self._sync_error: OSError | None = None
         self._is_closed = False
         filesystem.make_dir(self.directory)
-        self._active, self._other = self._create_file(), self._create_file()
-        filesystem.sync_dir(self.directory)
-        filesystem.sync_dir(log_directory)
+        with ExitStack() as on_error:
+            self._active, self._other = self._create_file(on_error), self._create_file(on_error)
+            filesystem.sync_dir(self.directory)
+            filesystem.sync_dir(log_directory)
+            on_error.pop_all()
 
-    def _create_file(self) -> _JournalFile:
+    def _create_file(self, on_error: ExitStack) -> _JournalFile:
         salt = self._next_salt()
-        return _JournalFile(self._filesystem.open(self._path(salt), create=True), salt)
+        return _JournalFile(on_error.enter_context(closing(self._filesystem.open(self._path(salt), create=True))), salt)
 
     def _next_salt(self) -> bytes:
         self._seed = hashlib.sha256(self._seed).digest()
@@ -178,11 +186,10 @@ class Journal:
                 active.cover(log, segment.path)
             size = len(data)
             topic_id, index = log.topic_id_partition
-            data = (
-                FIELDS.pack(size, fence_epoch, topic_id, index, segment.base_offset, segment.size_bytes - size) + data
-            )
-            parts.append(PREFIX.pack(salt, crc_of(data)))
+            position = segment.size_bytes - size
+            data = HEADER.pack(salt, size, fence_epoch, topic_id, index, segment.base_offset, position) + data
             parts.append(data)
+            parts.append(CHECKSUM.pack(crc_of(data)))
             written.append((owner, log.log_end_offset, log.files.cut_count))
         if parts and not self._append(active, b"".join(parts)):
             probe("storage.journal.full")
@@ -218,7 +225,11 @@ class Journal:
         return True
 
     def fence(self, log: PartitionLog) -> None:
-        """Void a log's entries, because it is about to be truncated or replaces a deleted one. Blocks on the disk."""
+        """Void a log's entries, because it is about to be truncated or replaces a deleted one. Blocks on the disk.
+
+        Raises:
+            DiskFull: the entries are still valid.
+        """
         covered = [file.logs[log.directory] for file in (self._other, self._active) if log.directory in file.logs]
         if not covered:
             return
@@ -227,7 +238,8 @@ class Journal:
         path = join(self.directory, fence_name(log.topic_id_partition, self._fence_epoch))
         self._fence_epoch += 1
         failpoint("storage.journal.before_fence")
-        self._filesystem.open(path, create=True).close()
+        with self._needing_space():
+            self._filesystem.open(path, create=True).close()
         self._active.fences.append(path)
         self._filesystem.sync_dir(self.directory)
         self._active.paths.difference_update(*(one.paths for one in covered))
@@ -241,22 +253,46 @@ class Journal:
             self._active, self._other = self._other, self._active
         return True
 
-    def retire(self) -> None:
-        """Sync the segments that were written before `rotate`, and invalidate their entries."""
+    def retire(self) -> bool:
+        """Sync the segments that were written before `rotate`, and invalidate their entries.
+
+        Returns false if the entries may still be valid, for lack of space or descriptors, or after `close`.
+        """
         with self._retiring:
-            old = self._other
-            if self._is_closed or not (old.logs or old.fences):
-                return
-            self._write_back(list(old.logs.values()))
-            failpoint("storage.journal.retire.before_rename")
-            salt = self._next_salt()
+            if self._is_closed:
+                return False
+            try:
+                if self._other.logs or self._other.fences:
+                    self._retire(self._other)
+            except (DiskFull, OSError) as error:
+                if isinstance(error, OSError) and error.errno not in (errno.EMFILE, errno.ENFILE):
+                    raise
+                _log.warning("checkpoint_postponed", error=str(error))
+                return False
+            return True
+
+    def _retire(self, old: _JournalFile) -> None:
+        self._write_back(list(old.logs.values()))
+        failpoint("storage.journal.retire.before_rename")
+        salt = self._next_salt()
+        with self._needing_space():
             self._filesystem.rename(self._path(old.salt), self._path(salt))
-            old.salt = salt  # in case this is tried again
-            self._filesystem.sync_dir(self.directory)
-            failpoint("storage.journal.retire.before_remove_fences")
-            for path in old.fences:
-                self._filesystem.remove(path)
-            self._other = _JournalFile(old.file, salt, old.allocated_bytes)
+        old.salt = salt  # in case this is tried again
+        self._filesystem.sync_dir(self.directory)
+        failpoint("storage.journal.retire.before_remove_fences")
+        for path in old.fences:
+            self._filesystem.remove(path)
+        self._other = _JournalFile(old.file, salt, old.allocated_bytes)
+
+    @contextmanager
+    def _needing_space(self) -> Iterator[None]:
+        """For an operation that changes nothing if the disk is full, unlike a sync."""
+        try:
+            yield
+        except OSError as error:
+            if is_disk_full(error):
+                raise DiskFull(f"the disk of {self._log_directory} is full", path=self._log_directory) from error
+            raise
 
     def _write_back(self, logs: Sequence[_CoveredLog]) -> None:
         """Sync by path, which also covers logs that have been quarantined."""
@@ -270,13 +306,24 @@ class Journal:
                         files.append(stack.enter_context(closing(self._filesystem.open(path))))
                     except FileNotFoundError:
                         directories[path.rpartition("/")[0]] = None
-                sync_files(files)
+                self._sync_segments(files)
         self._sync_deletions(list(directories))
         # A new descriptor misses a write error that another sync has just received, so wait for that one's result.
         for log in logs:
             with log.sync_lock:
                 pass
         self._check_usable()
+
+    def _sync_segments(self, files: Sequence[File]) -> None:
+        """`fence` and `retire` may sync the same segment, and only one of them would receive its write error."""
+        with self._syncing:
+            if self._sync_error is not None:
+                raise self._sync_error
+            try:
+                sync_files(files)
+            except OSError as error:
+                self._sync_error = error
+                raise
 
     def _sync_deletions(self, directories: Sequence[str]) -> None:
         """A deleted segment must not return after a power loss, because it would lack its entries."""
