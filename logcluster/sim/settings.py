@@ -57,6 +57,7 @@ def draw_world_options(rng: random.Random, *, brokers: int) -> WorldOptions:
     changes_per_entry_max = rng.choice((1, 3, CHANGES_PER_ENTRY_MAX))
     work_factor = rng.choice((0.0, 0.0, 1.0, 10.0))
     settings["transactions.partitions"] = rng.choice((1, 2, 3))
+    settings["data.journal_bytes"] = rng.choice((0, 4_096, 1 << 20, 1 << 20, 1 << 20))
     return WorldOptions(
         brokers=brokers,
         machines=brokers // 2 if brokers >= SHARED_MACHINES_FROM else 0,

@@ -668,7 +668,8 @@ class PartitionLog:
             if clean:
                 self._health.check_usable()
                 invariant(self.files.in_flight is None, "a log must not be closed during a flush", log=repr(self))
-                self._health.on_disk(partial(self.files.finish, is_small=self.is_small))
+                with self.files.sync_lock:
+                    self._health.on_disk(partial(self.files.finish, is_small=self.is_small))
                 self.flushed_offset = self.log_end_offset
         finally:
             self.files.close()

@@ -66,7 +66,9 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
             new_directory_id=lambda: b"d" * 16,
             config_for=lambda _: CONFIG,
             tail_cache=TailCache(size_bytes_max=2500),
+            journal_bytes=8000,
         )
+        self.manager.space.measure()
         assert not self.manager.quarantined
         self.log: PartitionLog = self.manager.get_or_create(PARTITION, TOPIC_ID, CONFIG)
 
@@ -105,6 +107,21 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
     def flush(self) -> None:
         self.flushed = self.log.flush()
         assert self.flushed == self.end
+
+    @rule(sizes=st.lists(st.integers(0, 600), min_size=2, max_size=4), cut=st.none() | st.integers(0, 100))
+    def append_through_the_journal(self, sizes: list[int], cut: int | None) -> None:
+        for number, size in enumerate(sizes):
+            self.append(records=1, value_size=size, count=1, jump=0)
+            written = self.manager.journal.write([self])
+            if cut is not None and number == 2:
+                self.truncate(cut)
+            if written.rejected:
+                self.flush()
+            else:
+                written.sync()
+                self.log.mark_flushed(*written.accepted[0][1:])
+                self.flushed = self.log.flushed_offset
+                assert self.flushed == self.end
 
     @rule(records=st.integers(1, 3))
     def append_while_flushing(self, records: int) -> None:

@@ -15,6 +15,7 @@ from logcluster.storage.filesystem import join
 from logcluster.storage.inspection.data_directory import broker_directories, partition_directories
 from logcluster.storage.inspection.files import Files, read_small_file
 from logcluster.storage.inspection.log_check import Checkpoints, FindingKind, check_log
+from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.inspection.segment_walk import base_offset_of
 
 
@@ -44,7 +45,7 @@ def survey_node(files: Files, directory: str, load: Callable[[], PersistedState]
         directory_id=identity.directory_id.hex(),
         metadata=metadata,
         metadata_problem=problem,
-        brokers=tuple(_survey_broker(files, path) for path in broker_directories(files, directory)),
+        brokers=tuple(_survey_broker(ReplayedFiles(files), path) for path in broker_directories(files, directory)),
     )
     return report, image
 

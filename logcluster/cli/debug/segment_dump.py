@@ -16,7 +16,8 @@ from logcluster.record.control import read_marker
 from logcluster.record.json_lines import put_bytes
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.indexes import SparseIndex
-from logcluster.storage.inspection.files import ReadOnlyFiles, read_file
+from logcluster.storage.inspection.files import Files, ReadOnlyFiles, read_file
+from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
 from logcluster.storage.segment import INDEX_SUFFIX
 from logcluster.wire.catalog_records import decode_stored_entry
@@ -43,9 +44,12 @@ def dump_lines(path: Path, *, with_records: bool, from_offset: int) -> Iterator[
     Raises:
         CommandFailed: the path is a directory without segments.
     """
+    files = ReplayedFiles(ReadOnlyFiles())
     if not path.is_dir():
         yield from (
-            _index_lines(path) if path.suffix == INDEX_SUFFIX else _segment_lines(path, with_records, from_offset)
+            _index_lines(path)
+            if path.suffix == INDEX_SUFFIX
+            else _segment_lines(files, path, with_records, from_offset)
         )
         return
     segments = sorted((base, one) for one in path.iterdir() if (base := base_offset_of(one.name)) is not None)
@@ -58,15 +62,15 @@ def dump_lines(path: Path, *, with_records: bool, from_offset: int) -> Iterator[
     skipped = sum(base_offset <= from_offset for base_offset, _ in segments[1:])
     for _, segment in segments[skipped:]:
         try:
-            yield from _segment_lines(segment, with_records, from_offset)
+            yield from _segment_lines(files, segment, with_records, from_offset)
         except FileNotFoundError:
             yield {"type": "removed", "path": str(segment)}  # by retention or compaction, since it was listed
 
 
-def _segment_lines(path: Path, with_records: bool, from_offset: int) -> Iterator[Line]:
+def _segment_lines(files: Files, path: Path, with_records: bool, from_offset: int) -> Iterator[Line]:
     partition = PartitionMetadata.from_directory_name(path.parent.name)
     decode = None if partition is None else _DECODERS.get(partition.topic_partition.topic)
-    with closing(ReadOnlyFiles().open(str(path))) as file:
+    with closing(files.open(str(path))) as file:
         yield {"type": "segment", "path": str(path), "size_bytes": file.size()}
         for item in walk_segment(file, base_offset=base_offset_of(path.name) or 0):
             if isinstance(item, InvalidRange):

@@ -22,6 +22,7 @@ from logcluster.storage.inspection.data_directory import (
 from logcluster.storage.inspection.files import Files, ReadOnlyFiles
 from logcluster.storage.inspection.log_check import CheckedLog, Checkpoints, Finding, FindingKind, check_log
 from logcluster.storage.inspection.quorum_copy import is_quorum_store, read_quorum_store
+from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.inspection.segment_walk import base_offset_of
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX
 
@@ -44,7 +45,7 @@ def verify(settings: Settings, path: Path) -> None:
     Raises:
         CommandFailed: something is damaged, or there is no log at the path.
     """
-    files = ReadOnlyFiles()
+    files = ReplayedFiles(ReadOnlyFiles())
     findings: list[Finding] = []
     totals = dict.fromkeys(("logs", "segments", "batches", "size_bytes"), 0)
     with progress("verifying", unit="logs") as bar:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.broker.replication.feed import ReplicaFeed
+from logcluster.broker.replication.journal_rounds import JournalRounds
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.controller import alter_partitions
@@ -72,7 +73,8 @@ ABLATIONS: Final = (
                 "                file.sync()\n"
                 "            except OSError:\n"
                 "                file.sync()\n",
-            )
+            ),
+            Edit(JournalRounds._sync, "return error", "written.sync()"),
         ),
     ),
     Ablation(

@@ -140,6 +140,21 @@ async def _failover(cluster: Cluster) -> None:
     await cluster.sleep(250)
 
 
+async def _journal(cluster: Cluster) -> None:
+    leader = cluster.others(cluster.controller())[0]
+    await cluster.create_topic(TOPIC, [leader, *cluster.others(leader)])
+    writer = await cluster.writer(linger_ms=0)
+    await cluster.send(writer, TOPIC, 3)
+    cluster.isolate(leader)
+    writer.send(TOPIC, size_bytes=500)
+    await cluster.wait_until(lambda: cluster.leader_of(TOPIC) not in (leader, None), "another replica leads")
+    cluster.heal()
+    await _rejoin(cluster, leader)
+    await cluster.send(writer, TOPIC, 3)
+    cluster.power_off(0, 1, 2)
+    await _rejoin(cluster, 0, 1, 2)
+
+
 async def _restarts(cluster: Cluster) -> None:
     await _write(cluster, "first", 5)
     cluster.crash(0)
@@ -255,11 +270,23 @@ SCRIPTS: Final[Mapping[str, Script]] = {
         play=_failover,
         reaches=("replication.follower.truncated_by_diverging_epoch", "storage.truncate.whole_segments"),
     ),
+    "journal": Script(
+        title="A running replica truncates records that its journal holds, and all nodes lose power",
+        workload=_IDLE,
+        play=_journal,
+        reaches=("storage.journal.fenced", "storage.journal.replayed"),
+        settings={"data.checkpoint_interval_ms": 600_000},
+    ),
     "restarts": Script(
         title="Recovery after a kill, a torn write, a shutdown and a power loss of all nodes",
         workload=_QUIET,
         play=_restarts,
-        reaches=("storage.recovery.rewritten", "storage.recovery.torn_tail_cut", "storage.start.clean"),
+        reaches=(
+            "storage.recovery.rewritten",
+            "storage.recovery.torn_tail_cut",
+            "storage.start.clean",
+            "storage.journal.replayed",
+        ),
         settings={"data.segment_bytes_max": 4_096},  # the torn batch must not start a segment
     ),
     "moves": Script(

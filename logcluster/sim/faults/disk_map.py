@@ -23,6 +23,8 @@ from logcluster.storage.checkpoints import (
     PartitionMetadata,
     decode_checked,
 )
+from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, Entry, read_entries, salt_of
+from logcluster.storage.journal.replay import journal_names
 from logcluster.storage.producer_snapshots import SNAPSHOT_SUFFIX
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX
 
@@ -85,6 +87,14 @@ class DiskMap:
             for name in self._disk.list(directory)
             if name.endswith(LOG_SUFFIX)
         ]
+
+    def journal_entries(self) -> Iterator[tuple[str, Entry]]:
+        """The entries of the journal, each with the path of its file."""
+        directory = self.log_directory() or ""
+        for name in journal_names(self._disk, directory):
+            if (salt := salt_of(name)) is not None:
+                path = f"{directory}/{JOURNAL_DIRECTORY}/{name}"
+                yield from ((path, entry) for entry in read_entries(self._disk.content(path), salt))
 
     def settled_batches(self) -> list[StoredBatch]:
         """Batches below the recovery points, whose bytes a power loss would leave as they are."""

@@ -59,6 +59,7 @@ class FaultKind(StrEnum):
     DERIVED_DAMAGE = "derived-damage"
     WIPE = "wipe"
     OLD_COPY = "old-copy"
+    JOURNAL_DAMAGE = "journal-damage"
 
 
 class FaultGroup(StrEnum):
@@ -306,6 +307,11 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
         },
     ),
     FaultKind.WIPE: KindSpec(_X, "crash {targets}, replace its disk with an empty one, restart after {duration_ms} ms"),
+    FaultKind.JOURNAL_DAMAGE: KindSpec(
+        _X,
+        "cut the power of {targets}, damage a journal entry ({how}), restart after {duration_ms} ms",
+        arguments={"how": ArgumentSpec("flip", choices=("flip", "cut"))},
+    ),
     FaultKind.OLD_COPY: KindSpec(
         _X,
         "copy the disk of {targets} (stopped: {stopped}); after {duration_ms} ms, the last {down_ms} of them down, "

@@ -3,6 +3,8 @@
 An old copy costs one copy of the records, like any other damage. A voter's store goes back only if every other voter
 has stored all that it had promised. Otherwise the old voter and a lagging one could elect a leader, which is a known
 limit.
+
+A journal that is damaged after a power loss also sets logs back, so these runs draw that fault too.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from typing import Final
 from logcluster.core.raft.messages import PersistedState
 from logcluster.sim.faults.active_fault import Action, ActiveFault, Skipped
 from logcluster.sim.faults.allowed_damage import DamageClass
+from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.faults.kinds import FaultKind
 from logcluster.sim.faults.plan import Fault, Plan
 from logcluster.sim.faults.ports import FaultNode
@@ -26,6 +29,7 @@ from logcluster.storage.raft_store import RaftStore
 SETTINGS: Final = {"broker.torn_log_wait_ms": 30_000}
 """The default. The guarantees require an intact replica to return within this time."""
 PERIOD_MS: Final = 4_000
+JOURNAL_PROBABILITY: Final = 0.5
 OUTAGE_PROBABILITY: Final = 0.6
 OTHERS_DOWN_MS: Final = (20, 3_000)
 
@@ -33,7 +37,8 @@ OTHERS_DOWN_MS: Final = (20, 3_000)
 def with_old_copies(plan: Plan, rng: random.Random) -> Plan:
     """Add one old copy to each period of the plan. Most coincide with an outage, which the nodes leave one by one."""
     recipe, faults = RECIPES[FaultKind.OLD_COPY], list(plan.faults)
-    assert recipe.arguments is not None
+    journal_arguments = RECIPES[FaultKind.JOURNAL_DAMAGE].arguments
+    assert recipe.arguments is not None and journal_arguments is not None
     numbers = count(max((fault.number for fault in faults), default=-1) + 1)
     for start_ms in range(0, plan.duration_ms, PERIOD_MS):
         end_ms = min(start_ms + PERIOD_MS, plan.duration_ms)
@@ -43,7 +48,10 @@ def with_old_copies(plan: Plan, rng: random.Random) -> Plan:
         if back_ms >= end_ms:
             continue
         aim = rng.choices(list(recipe.aims), list(recipe.aims.values()))[0]
-        faults.append(Fault(at_ms, FaultKind.OLD_COPY, (aim,), arguments, back_ms - at_ms, next(numbers)))
+        kind = FaultKind.OLD_COPY
+        if start_ms and rng.random() < JOURNAL_PROBABILITY:
+            kind, at_ms, arguments = FaultKind.JOURNAL_DAMAGE, restored_ms, journal_arguments(rng)
+        faults.append(Fault(at_ms, kind, (aim,), arguments, back_ms - at_ms, next(numbers)))
         if rng.random() < OUTAGE_PROBABILITY:
             kind = rng.choice((FaultKind.CRASH, FaultKind.POWER_LOSS))
             for node_id in range(plan.brokers):
@@ -80,6 +88,29 @@ async def old_copy(active: ActiveFault) -> None:
             active.let_up(node_id)
 
 
+async def journal_damage(active: ActiveFault) -> None:
+    active.require_allowed(DamageClass.OLD_COPY)
+    if set(active.node_ids) & set(active.tools.allowed.damaged_node_ids):
+        raise Skipped("the node is already damaged")
+    try:
+        for node in active.nodes:
+            active.take_down(node.node_id, power_loss=True)
+            copy = node.copy_disk()
+            if entries := list(DiskMap(copy.disk).journal_entries()):
+                path, entry = active.rng.choice(entries)
+                position = active.rng.choice(entry.extent)
+                if active.fault.text("how") == "cut":
+                    copy.disk.cut_file(path, position)
+                else:
+                    copy.disk.flip_bit(path, 8 * position + active.rng.randrange(8))
+                node.restore_disk(copy, with_quorum=False)
+                active.note_damage(node.node_id, DamageClass.OLD_COPY)
+        await active.last()
+    finally:
+        for node_id in active.node_ids:
+            active.let_up(node_id)
+
+
 def _is_dispensable(voter: FaultNode, active: ActiveFault) -> bool:
     """Whether every other voter has a log as new as this one's, with an entry of its term, so that no vote is open."""
     own = _stored(voter)
@@ -98,4 +129,4 @@ def _last_entry(state: PersistedState) -> tuple[int, int]:
     return state.entries[-1].term if state.entries else state.base_term, state.base_index + len(state.entries)
 
 
-ACTIONS: Final[Mapping[FaultKind, Action]] = {FaultKind.OLD_COPY: old_copy}
+ACTIONS: Final[Mapping[FaultKind, Action]] = {FaultKind.OLD_COPY: old_copy, FaultKind.JOURNAL_DAMAGE: journal_damage}

@@ -7,6 +7,7 @@ found that databases treat a failed fsync as merely delayed.
 from __future__ import annotations
 
 import errno
+from functools import partial
 from typing import Final
 
 from logcluster.sim.scenarios.scenario import Scenario
@@ -42,7 +43,7 @@ async def _one_power_failure(stage: Stage) -> None:
     await stage.send(await stage.writer("again"), "orders")
 
 
-async def _sync_fails(stage: Stage) -> None:
+async def _sync_fails(stage: Stage, *, path: str) -> None:
     leader, follower, absent = stage.others()
     await stage.create_topic("orders", [leader, follower, absent])
     writer = await stage.writer(delivery_timeout_ms=1_000)
@@ -50,7 +51,7 @@ async def _sync_fails(stage: Stage) -> None:
     stage.crash(absent)
     await stage.wait_until(lambda: absent not in stage.in_sync("orders"), "two replicas are in sync")
     for node in (leader, follower):
-        stage.machine(node).disk.fail_next("sync", errno.EIO, path_contains="orders")
+        stage.machine(node).disk.fail_next("sync", errno.EIO, path_contains=path)
     doubtful = writer.send_many("orders", 5)
     await stage.wait_until(lambda: all(record.is_done for record in doubtful), "the outcomes are known")
     stage.power_off(leader, follower)
@@ -101,7 +102,17 @@ SCENARIOS: Final = (
         safeguard="after a failed fsync, the data is treated as lost and the log directory goes offline",
         ablation="failed-fsync-stops",
         expected=frozenset({"lost-write"}),
-        play=_sync_fails,
+        play=partial(_sync_fails, path="orders"),
+        options=StageOptions(settings={"data.journal_bytes": 0}),
+    ),
+    Scenario(
+        name="failed-journal-fsync",
+        title="fsync of the journal fails once, and the retry succeeds without writing the entries",
+        source="Rebello et al., ATC 2020",
+        safeguard="after a failed fsync of the journal, its round is not acknowledged and the directory goes offline",
+        ablation="failed-fsync-stops",
+        expected=frozenset({"lost-write"}),
+        play=partial(_sync_fails, path=".journal"),
     ),
     Scenario(
         name="unclean-restart",

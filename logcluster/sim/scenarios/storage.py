@@ -38,6 +38,10 @@ def flip_a_bit(stage: Stage, node: int, topic: str, *, record: int) -> bytes:
     size_bytes = int.from_bytes(disk.content(path)[8:12]) + 12
     position = record * size_bytes + size_bytes - 50
     disk.flip_bit(path, 8 * position)
+    for journal, entry in DiskMap(disk).journal_entries():  # or a restart would repair the record
+        is_of_segment = entry.key.topic_id.hex() in path and entry.base_offset == 0
+        if is_of_segment and 0 <= position - entry.position < len(entry.data):
+            disk.flip_bit(journal, 8 * entry.extent[-1])
     return disk.content(path)[position - 20 : position + 20]
 
 

@@ -15,8 +15,11 @@ from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.runtime.failpoints import CrashNow
 from logcluster.sim.disk import SimulatedFile
+from logcluster.sim.invariants.stored_log import StoredLogWalk
 from logcluster.storage.checkpoints import PARTITION_METADATA_FILE, read_checked
 from logcluster.storage.compaction import Turn
+from logcluster.storage.inspection.files import read_file
+from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.journal.layout import read_entries, salt_of
 from logcluster.storage.log_flush import run_batched
 
@@ -293,7 +296,27 @@ def test_a_segment_becomes_younger_only_if_the_replay_restores_records(node, is_
     assert node.disk.modified_ms(path) == written_ms + 1_000 * is_lost
 
 
-# -- full and failing disks ---------------------------------------------------------------------------------------------
+def test_an_inspection_ignores_entries_that_a_running_broker_has_voided(node):
+    files, path = ReplayedFiles(node.disk), node.log.files.segments.active.path
+    assert read_file(files, path) == node.disk.content(path)
+    node.log.truncate_to(4)
+    assert read_file(files, path) == node.read_all()
+
+
+def test_the_simulator_counts_only_synced_and_unfenced_entries(node):
+    def durable_batches():
+        return len(list(iter(StoredLogWalk(node.disk, node.directory, durable=True).next, None)))
+
+    node.append()
+    written = node.manager.journal.write([node])
+    assert durable_batches() == 4
+    written.sync()
+    assert durable_batches() == 5
+    node.log.truncate_to(4)
+    assert durable_batches() == 2
+
+
+# -- full and failing disks --------------------------------------------------------------------------------------------
 
 
 def test_a_full_journal_leaves_the_flush_to_the_log_until_the_next_checkpoint(node):
@@ -416,7 +439,7 @@ def test_entries_stay_if_another_thread_has_received_the_write_error(storage, mo
     assert_recovers(node, expected)
 
 
-# -- a crash at every disk operation ------------------------------------------------------------------------------------
+# -- a crash at every disk operation -----------------------------------------------------------------------------------
 
 
 def crash_at(disk, number):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import random
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -56,6 +57,7 @@ class Life:
             new_directory_id=lambda: b"d" * 16,
             config_for=lambda _: CONFIG,
             tail_cache=TailCache(size_bytes_max=500),
+            journal_bytes=10_000,
         )
 
     def log(self, manager: LogManager, index: int) -> PartitionLog:
@@ -70,6 +72,15 @@ class Life:
             if log.topic_partition.partition == 0:
                 self.written.setdefault(offset, set()).add(data)
             log.append(data)
+
+    def journal(self, manager: LogManager, log: PartitionLog) -> None:
+        """Append until the journal takes a batch."""
+        manager.space.measure()
+        while not (written := manager.journal.write([SimpleNamespace(log=log)])).accepted:
+            log.flush()
+            self.append(log, 1)
+        written.sync()
+        log.mark_flushed(*written.accepted[0][1:])
 
     def commit(self, manager: LogManager, log: PartitionLog) -> None:
         pending = log.prepare_flush()
@@ -89,7 +100,7 @@ class Life:
         self.append(first, 12)
         self.commit(manager, first)
         self.append(first, 9)
-        first.flush()
+        self.journal(manager, first)
         first.truncate_to(self.committed + 1)
         self.append(first, 6, text=b"y")
         self.commit(manager, first)
@@ -103,6 +114,8 @@ class Life:
         self.compact_and_merge()
         manager = self.open()
         first = self.log(manager, 0)
+        self.journal(manager, first)
+        self.committed = first.flushed_offset
         self.append(first, 18)
         first.flush()
         self.disk.crash(power_loss=False, rng=random.Random(1))

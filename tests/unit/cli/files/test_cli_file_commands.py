@@ -10,12 +10,14 @@ import tarfile
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.authentication.authentication_world import user
 from support.broker.stored_logs import BATCH_SIZE_BYTES, append, append_batch, open_directory, segment_path
 from typer.testing import CliRunner
 
+from logcluster.broker.rebuild.stopped_node import inspect_node
 from logcluster.broker.rebuild.stored_metadata import stored_voters
 from logcluster.cli.debug.lines import described
 from logcluster.cli.root import build
@@ -23,10 +25,12 @@ from logcluster.core.metadata.records import UserRecord
 from logcluster.core.raft.effects import Persist
 from logcluster.core.raft.messages import Entry, EntryKind, Voter
 from logcluster.core.raft.quorum import encode_voters
+from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.storage.inspection.files import ReadOnlyFiles
 from logcluster.storage.inspection.log_check import Checkpoints, check_log
+from logcluster.storage.journal.writer import Journal
 from logcluster.storage.kv_store import RocksKeyValueStore
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFilesystem
@@ -70,6 +74,30 @@ def running(tmp_path: Path):
     manager.checkpoint()
     yield log
     manager.close(clean=False)
+
+
+def test_the_tools_see_records_that_only_the_journal_holds(tmp_path: Path, running):
+    running.space.measure()
+    journal = Journal(
+        PosixFilesystem(),
+        str(tmp_path),
+        size_bytes_max=10**5,
+        seed=b"s",
+        space=running.space,
+        check_usable=lambda: None,
+    )
+    segment = running.files.segments.active
+    synced_bytes = segment.size_bytes
+    running.append(stamp(build_batch([(1, None, b"v", [])]), base_offset=10, leader_epoch=running.leader_epochs.latest))
+    assert journal.write([SimpleNamespace(log=running)]).accepted
+    journal.close(clean=False)
+    os.truncate(segment.path, synced_bytes + 20)
+    before = contents(tmp_path)
+    assert inspect_node(str(tmp_path))[0].brokers[0].logs[0].end_offset == 11
+    assert findings(tmp_path, code=0) == []
+    for path in (segment.path, running.directory):
+        assert lines("dump-segment", path)[-1].get("base_offset") == 10
+    assert contents(tmp_path) == before
 
 
 def released(tmp_path: Path, release: str = "0bff31b1", name: str = "state-killed") -> list[Path]:
