@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, cast
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, cast
 
 from logcluster.client.context import Context
 from logcluster.client.futures import Outcomes, RecordFuture, SentRecords, has_failed, lost_records, wait_for
@@ -39,6 +39,7 @@ from logcluster.client.sending.chunks import RECORD_OVERHEAD_BYTES, Chunk, appen
 from logcluster.client.sending.once import OnceSender
 from logcluster.client.sending.routes import Routes
 from logcluster.client.sending.sender import Sender
+from logcluster.client.sending.side_sender import SideSender
 from logcluster.client.sending.unrouted import Fields, UnroutedRecords
 from logcluster.model.errors import (
     BufferFull,
@@ -59,6 +60,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("logcluster.client")
 
+_Side = TypeVar("_Side", bound=SideSender[Any])
 Acks = Literal["all", "leader", "none", 1, 0, -1]
 CANCELLED_FLUSH_MS_MAX = 5_000
 """So long records in flight are waited for when the block is left by cancellation, or by Ctrl-C."""
@@ -117,10 +119,15 @@ class Producer(Generic[Value, Key]):
             append=self._take,
             on_failed=self._free_space,
         )
-        self._scheduler = Scheduler(
-            self._accumulator, context=self._context, scope=self._scope, on_freed=self._free_space
-        )
-        self._once = OnceSender(self._accumulator, context=self._context, scope=self._scope, on_freed=self._free_space)
+        self._side_senders: dict[type, SideSender[Any]] = {}
+
+    def _side_sender(self, kind: type[_Side]) -> _Side:
+        """Create it on first use: every transaction is a producer, and none needs one."""
+        if kind not in self._side_senders:
+            self._side_senders[kind] = kind(
+                self._accumulator, context=self._context, scope=self._scope, on_freed=self._free_space
+            )
+        return cast("_Side", self._side_senders[kind])
 
     if not TYPE_CHECKING:
         __enter__ = RequiresAsyncWith()
@@ -435,9 +442,11 @@ class Producer(Generic[Value, Key]):
         if self._accumulator.buffered_size_bytes + size_bytes > self._buffer_size_bytes:
             self._refuse(size_bytes)
         if message_id is not None:
-            return self._once.add(topic, value, key, pairs, partition, message_id=message_id, size_bytes=size_bytes)
+            return self._side_sender(OnceSender).add(
+                topic, value, key, pairs, partition, message_id=message_id, size_bytes=size_bytes
+            )
         assert deliver_at_ms is not None
-        return self._scheduler.add(
+        return self._side_sender(Scheduler).add(
             topic, value, key, pairs, partition, deliver_at_ms=deliver_at_ms, size_bytes=size_bytes
         )
 
@@ -538,8 +547,8 @@ class Producer(Generic[Value, Key]):
             self._sender.wake_all()
         for batch in self._accumulator.unresolved:
             await wait_for(batch)
-        await self._scheduler.flush()
-        await self._once.flush()
+        for side_sender in list(self._side_senders.values()):
+            await side_sender.flush()
 
     def _append_chunk(
         self,
@@ -690,7 +699,7 @@ class Producer(Generic[Value, Key]):
         accumulator = self._accumulator
         lost = lost_records((batch, batch.lost_count) for batch in accumulator.failed)
         count = sum(batch.record_count for batch in accumulator.unresolved)
-        count += self._unrouted.record_count + self._scheduler.record_count + self._once.record_count
+        count += self._unrouted.record_count + sum(one.record_count for one in self._side_senders.values())
         waiting = [f"{count} record{'s' * (count != 1)} not acknowledged, and possibly not written"] if count else []
         return waiting if lost is None else [lost.message, *waiting]
 
@@ -699,12 +708,15 @@ class Producer(Generic[Value, Key]):
         logger.error("%s failed", task_name, exc_info=error)
         failure = UnknownServerError(f"the producer failed: {error!r}", hint="this is a bug in the client")
         failure.__cause__ = error
-        self._unrouted.fail(failure)
-        self._scheduler.fail(failure)
-        self._once.fail(failure)
-        for queue in self._accumulator.queues:
-            queue.abandon(failure)
+        self._fail_all(failure)
         self._free_space()
+
+    def _fail_all(self, error: LogClusterError) -> None:
+        self._unrouted.fail(error)
+        for side_sender in self._side_senders.values():
+            side_sender.fail(error)
+        for queue in self._accumulator.queues:
+            queue.abandon(error)
 
     async def _finish(self, *, is_hurried: bool) -> None:
         if not is_hurried:
@@ -722,10 +734,5 @@ class Producer(Generic[Value, Key]):
         if self._sender is not None:
             self._sender.close()
         await self._scope.close()
-        error = error or ShuttingDown("the producer was closed before the record was acknowledged")
-        self._unrouted.fail(error)
-        self._scheduler.fail(error)
-        self._once.fail(error)
-        for queue in self._accumulator.queues:
-            if not queue.is_idle:
-                queue.abandon(error)
+        if self._side_senders or not (self._unrouted.is_idle and self._accumulator.is_idle):
+            self._fail_all(error or ShuttingDown("the producer was closed before the record was acknowledged"))

@@ -97,6 +97,8 @@ class TaskScope:
         while True:
             tasks = [task for task in reversed(self._tasks) if task is not current]
             if not tasks:
+                if not self._tasks:
+                    self._on_fault = None  # usually a method of the owner, and so a reference cycle
                 return
             for task in tasks:
                 task.cancel()

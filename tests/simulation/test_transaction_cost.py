@@ -12,8 +12,8 @@ from typing import Any, Final
 import pytest
 
 from logcluster.broker.replication.feed import ReplicaFeed
+from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.stream import ReplicaStream
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.rpc.lane.context import DirectCall, ServerCall
@@ -34,7 +34,7 @@ class Steps:
         self._count(
             ReplicaFeed, "collect", lambda _, news: "messages" if any(batches for _, batches, *_ in news) else ""
         )
-        self._count(ReplicaStream, "_append", lambda *_: "copies")
+        self._count(Following, "append", lambda *_: "copies")
         self._count(ServerCall, "start", lambda call, _: call._method.path.rpartition("/")[2])
         self._count(DirectCall, "answer", lambda call, _: call._method.path.rpartition("/")[2])
 

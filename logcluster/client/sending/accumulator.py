@@ -56,6 +56,7 @@ _FAILED_KEPT_MAX: Final = 256
 """Beyond this, failures that were asked for are forgotten."""
 _NO_CODEC: Final = (Compression.NONE, NO_TOPIC_LIMIT)
 _by_order = attrgetter("order")
+_is_idle = attrgetter("is_idle")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +148,16 @@ class Accumulator:
     @property
     def unresolved(self) -> list[Batch]:
         """All batches without an outcome."""
-        return [batch for queue in self.queues for batch in queue.unresolved]
+        return [batch for queue in (*self._retired, *self._queues.values()) for batch in queue.unresolved]
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every batch has its outcome."""
+        return all(map(_is_idle, (*self._retired, *self._queues.values())))
+
+    def close(self) -> None:
+        """Release the queues, which must be idle."""
+        self._queues.clear()
 
     def lose(self, error: LogClusterError) -> None:
         """Something of the transaction is lost, so nothing of it counts any more."""

@@ -59,6 +59,10 @@ def _failure(error: AioRpcError) -> LogClusterError:
     return failure
 
 
+def _log_fault(name: str, error: BaseException) -> None:
+    logger.error("%s failed", name, exc_info=error)
+
+
 def _overtaken() -> LogClusterError:
     return Disconnected("the broker did not respond, and the partition now has another leader")
 
@@ -179,6 +183,7 @@ class Sender:
         for flight in list(self._flights):
             flight.cancel()
         self.free_space()
+        self._on_fault = _log_fault  # so that the producer is freed without the garbage collector
 
     # From queues to requests.
 

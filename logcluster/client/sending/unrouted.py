@@ -7,7 +7,7 @@ their partitions, and their futures follow automatically. Records that cannot be
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, NoReturn, Protocol
 
 from logcluster.client.context import Context
 from logcluster.client.futures import RecordFuture, wait_for_end
@@ -16,6 +16,7 @@ from logcluster.client.sending.accumulator import Accumulator
 from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.routes import Routes
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
+from logcluster.model.invariants import InvariantViolation
 from logcluster.model.rights import AclOperation
 from logcluster.record.compression import Compression
 from logcluster.runtime.scope import TaskScope
@@ -166,6 +167,15 @@ class UnroutedRecords:
         for topic in list(self._topics):
             self._fail(topic, error)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no record waits."""
+        return not self._topics
+
+    def close(self) -> None:
+        """Release the producer's callbacks. The scope must be closed, and no record may wait."""
+        self._append = self._on_failed = _closed
+
     def _new_batch(self, topic: str) -> Batch:
         now_ms = self._context.clock.monotonic_ms()
         options = self._accumulator.options
@@ -217,3 +227,7 @@ class UnroutedRecords:
         waiting.batch.fail(error, record_count=len(waiting.records))
         self._accumulator.finished(waiting.batch)
         self._on_failed()
+
+
+def _closed(*_arguments: object) -> NoReturn:
+    raise InvariantViolation("a closed producer has no unrouted records")

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 from logcluster.client.context import Context
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
@@ -12,18 +9,10 @@ from logcluster.client.misuse import misuse
 from logcluster.model.errors import InvalidRequest
 
 
-@contextmanager
-def beginning(consumer: GroupConsumer | None) -> Iterator[None]:
-    """If the transaction cannot begin, the records that it was to have come again.
-
-    Otherwise a loop that swallows the error would pass over them.
-    """
-    try:
-        yield
-    except BaseException:
-        if isinstance(consumer, GroupConsumer):
-            consumer.transactional_offsets.not_begun()
-        raise
+def not_begun(consumer: GroupConsumer | None) -> None:
+    """Redeliver the records of a transaction that could not begin, or a loop that ignores the error would skip them."""
+    if isinstance(consumer, GroupConsumer):
+        consumer.transactional_offsets.not_begun()
 
 
 def offsets_of(consumer: GroupConsumer, *, context: Context) -> TransactionalOffsets:

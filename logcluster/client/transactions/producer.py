@@ -11,7 +11,7 @@ from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
 from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.transactions.instance import Instance
-from logcluster.client.transactions.offsets import beginning
+from logcluster.client.transactions.offsets import not_begun
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import InvalidTransactionState
 from logcluster.wire.gen.logcluster.v1 import data_pb2
@@ -64,9 +64,12 @@ class TransactionalProducer(Producer[Any, Any]):
         self, consumer: GroupConsumer[Any, Any] | None = None, *, prepare: bool = False
     ) -> Transaction[Any, Any]:
         """Create the next transaction; see `Producer.transaction`."""
-        with beginning(consumer):
+        try:
             super()._check_open()
             self._instance.check()
+        except BaseException:
+            not_begun(consumer)
+            raise
         return self._kind(
             self._options, context=self._context, instance=self._instance, consumer=consumer, prepare=prepare
         )

@@ -30,7 +30,7 @@ from logcluster.client.transactions.acknowledging import by_queue, fail_before_a
 from logcluster.client.transactions.held_batches import HeldBatches
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.losses import is_lasting, loss_error
-from logcluster.client.transactions.offsets import beginning, offsets_of
+from logcluster.client.transactions.offsets import not_begun, offsets_of
 from logcluster.client.transactions.preparing import check_size, put_aside
 from logcluster.model.errors import (
     InvalidRequest,
@@ -130,8 +130,11 @@ class Transaction(Producer[Value, Key]):
         """
         if (caller := sys._getframe().f_back) is not None:
             self._entered_by(caller)
-        with beginning(self._consumer):
+        try:
             return await self._begin()
+        except BaseException:
+            not_begun(self._consumer)
+            raise
 
     def _entered_by(self, frame: FrameType) -> None:
         """Infer `prepare=True` for programs that do not pass it."""
@@ -503,6 +506,9 @@ class Transaction(Producer[Value, Key]):
         else:
             self._instance.release(self, unused=self._identity)
         self._state = "commit" if failure is None else "abort"
+        # Without reference cycles, a busy producer's transactions cost the garbage collector nothing.
+        self._unrouted.close()
+        self._accumulator.close()
         await self._notify_consumers()
         if failure is not None:
             raise failure

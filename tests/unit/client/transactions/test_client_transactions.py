@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
+import weakref
 from typing import Any
 
 import grpc
@@ -719,3 +721,16 @@ async def test_a_producer_that_may_not_begin_is_not_open() -> None:
         async with producer, producer.transaction() as txn:
             await txn.send("t", b"v")
     assert cluster.committed("t") == [[b"v"]]
+
+
+async def test_a_committed_transaction_is_freed_without_the_garbage_collector() -> None:
+    async with make().client() as client, transactional(client) as producer:
+        gc.disable()
+        try:
+            async with producer.transaction() as txn:
+                txn.send_nowait("t", b"a")
+            references = [weakref.ref(part) for part in (txn, txn._accumulator, txn._sender)]
+            del txn
+            assert [reference() for reference in references] == [None] * 3
+        finally:
+            gc.enable()
