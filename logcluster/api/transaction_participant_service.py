@@ -5,17 +5,21 @@ It writes markers to partitions, and commits or aborts pending group offsets and
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any, Protocol
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.replication.transactions import TransactionEnd
+from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.partitions import check_partition_count
+from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
+from logcluster.rpc.interceptors import answered_directly_by
+from logcluster.rpc.lane.context import DirectCall
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.status import error_detail
 from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE
@@ -23,16 +27,6 @@ from logcluster.wire.transaction_records import queue_from_message
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
-
-
-class MarkerWriter(Protocol):
-    """Writes transaction markers; see `broker.requests.markers`."""
-
-    async def write(
-        self, markers: Iterable[tuple[TransactionEnd, TopicIdPartition]], *, timeout_ms: int = 0
-    ) -> Sequence[LogClusterError | None]:
-        """Write markers and wait until they are committed; one result for each."""
-        ...
 
 
 class OffsetHost(Protocol):
@@ -58,11 +52,12 @@ class QueueHost(Protocol):
 class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipantServiceServicer):
     """Serves `TransactionParticipantService` to other brokers."""
 
-    def __init__(self, *, markers: MarkerWriter, offsets: OffsetHost, queues: QueueHost) -> None:
+    def __init__(self, *, markers: MarkerHandler, offsets: OffsetHost, queues: QueueHost) -> None:
         self._markers = markers
         self._offsets = offsets
         self._queues = queues
 
+    @answered_directly_by("write_markers_directly")
     async def WriteMarkers(  # noqa: N802  # the service's name
         self, request: pb.WriteMarkersRequest, context: Context
     ) -> pb.WriteMarkersResponse:
@@ -72,32 +67,16 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
             InvalidRequest: a marker without an outcome, or too many partitions; nothing was done.
         Cancellation: markers may be written.
         """
-        wanted: list[tuple[TransactionEnd, TopicIdPartition]] = []
-        counts: list[int] = []
-        for marker in request.markers:
-            end = TransactionEnd(
-                marker.producer_id,
-                marker.producer_epoch,
-                marker.coordinator_epoch,
-                _outcome(marker),
-                marker.continues,
-                marker.number if marker.HasField("number") else None,
-            )
-            partitions = marker.partitions[:]
-            counts.append(len(partitions))
-            wanted += [(end, TopicIdPartition(TopicId(item.topic_id), item.partition)) for item in partitions]
-        check_partition_count(wanted)
-        # In time for an answer: it names the partitions that hold the others up.
-        results = iter(await self._markers.write(wanted, timeout_ms=remaining_ms(context) * 9 // 10))
-        response = pb.WriteMarkersResponse()
-        for count in counts:
-            errors = response.markers.add().errors
-            for error in islice(results, count):
-                if error is None:
-                    errors.add()
-                else:
-                    errors.append(error_detail(error))
-        return response
+        wanted, counts = _read_markers(request)
+        return _response(await self._markers.write(wanted, timeout_ms=_commit_timeout_ms(context)), counts)
+
+    def write_markers_directly(
+        self, request: pb.WriteMarkersRequest, _caller: Caller, answer: Callable[[pb.WriteMarkersResponse], None]
+    ) -> None:
+        """As `WriteMarkers`. A task would start after the batches of the next transaction that the same turn reads."""
+        wanted, counts = _read_markers(request)
+        timeout_ms = _commit_timeout_ms(DirectCall.of(answer))
+        self._markers.start(wanted, lambda results: answer(_response(results, counts)), timeout_ms)
 
     async def EndOffsets(  # noqa: N802  # the service's name
         self, request: pb.EndOffsetsRequest, context: Context
@@ -131,6 +110,44 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
             queue_from_message(request.queue), _identity(request), _outcome(request), timeout_ms=remaining_ms(context)
         )
         return pb.EndSettlementsResponse()
+
+
+def _read_markers(request: pb.WriteMarkersRequest) -> tuple[list[tuple[TransactionEnd, TopicIdPartition]], list[int]]:
+    """Return the markers, and how many of them each transaction has."""
+    wanted: list[tuple[TransactionEnd, TopicIdPartition]] = []
+    counts: list[int] = []
+    for marker in request.markers:
+        end = TransactionEnd(
+            marker.producer_id,
+            marker.producer_epoch,
+            marker.coordinator_epoch,
+            _outcome(marker),
+            marker.continues,
+            marker.number if marker.HasField("number") else None,
+        )
+        partitions = marker.partitions[:]
+        counts.append(len(partitions))
+        wanted += [(end, TopicIdPartition(TopicId(item.topic_id), item.partition)) for item in partitions]
+    check_partition_count(wanted)
+    return wanted, counts
+
+
+def _commit_timeout_ms(context: Context) -> int:
+    """Leave time for the response, which names the partitions that hold the others up."""
+    return remaining_ms(context) * 9 // 10
+
+
+def _response(outcomes: Iterable[LogClusterError | None], counts: Sequence[int]) -> pb.WriteMarkersResponse:
+    results = iter(outcomes)
+    response = pb.WriteMarkersResponse()
+    for count in counts:
+        errors = response.markers.add().errors
+        for error in islice(results, count):
+            if error is None:
+                errors.add()
+            else:
+                errors.append(error_detail(error))
+    return response
 
 
 def _identity(request: pb.EndOffsetsRequest | pb.EndSettlementsRequest) -> TransactionIdentity:

@@ -116,11 +116,11 @@ def test_the_steps_of_one_transaction_after_the_other(monkeypatch: pytest.Monkey
 
 
 def test_many_transactions_share_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Producers that all move in step may find a rhythm in which their batches come just before the markers.
     rhythms = [play(monkeypatch, producers) for producers in (17, 20, 22)]
-    found = min(rhythms, key=lambda steps: steps.get("AddToTransaction", 0))
+    # In no rhythm may batches overtake the markers that open their transactions.
+    found = max(rhythms, key=lambda steps: steps.get("AddToTransaction", 0))
     assert found["WriteMarkers"] <= 0.5
-    assert found.get("AddToTransaction", 0) <= 0.3
+    assert found.get("AddToTransaction", 0) <= 0.05
     assert found["decisions"] <= 1
     assert found["copies"] <= 3.5
     assert found["messages"] <= 1.6

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from logcluster.broker.replication.transactions import TransactionEnd
@@ -13,6 +13,8 @@ from logcluster.model.errors import Disconnected, LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.runtime.clock import Clock
+
+Results = list[LogClusterError | None]
 
 
 class MarkerHandler:
@@ -35,36 +37,43 @@ class MarkerHandler:
             `Leadership.when_committed`; UnknownTopicId, NotLeaderOrFollower.
         Cancellation: markers may be written.
         """
+        future: asyncio.Future[Results] = asyncio.get_running_loop().create_future()
+        self.start(markers, lambda results: None if future.done() else future.set_result(results), timeout_ms)
+        return await future
+
+    def start(
+        self,
+        markers: Iterable[tuple[TransactionEnd, TopicIdPartition]],
+        on_done: Callable[[Results], None],
+        timeout_ms: int,
+    ) -> None:
+        """As `write`, but pass the results to `on_done`, now or later."""
         deadline_ms = self._clock.monotonic_ms() + (timeout_ms or REQUEST_DEADLINE_MS_DEFAULT)
-        by_partition: defaultdict[TopicIdPartition, dict[int, TransactionEnd]] = defaultdict(dict)
-        results: list[LogClusterError | None] = []
+        unsettled: defaultdict[TopicIdPartition, dict[int, TransactionEnd]] = defaultdict(dict)
+        results: Results = []
         for end, partition in markers:
-            by_partition[partition][len(results)] = end
+            unsettled[partition][len(results)] = end
             results.append(None)
-        commits: list[asyncio.Future[LogClusterError | None]] = []
-        for partition, ends in by_partition.items():
-            commit = asyncio.get_running_loop().create_future()
-            commits.append(commit)
+
+        def settle(partition: TopicIdPartition, error: LogClusterError | None) -> None:
+            for index in unsettled.pop(partition):
+                results[index] = results[index] or error
+            if not unsettled:
+                on_done(results)
+
+        if not unsettled:
+            on_done(results)
+        for partition, ends in list(unsettled.items()):
             try:
                 leadership = self._partitions.partition_by_id(*partition).require_leader()
             except LogClusterError as error:
-                commit.set_result(error)
+                settle(partition, error)
                 continue
             errors = leadership.transactions.end(list(ends.values()))
             for index, refusal in zip(ends, errors, strict=True):
                 results[index] = refusal
-            end_offset = leadership.replica.log.log_end_offset
+            end_offset, notify = leadership.replica.log.log_end_offset, partial(settle, partition)
             if leadership.is_over:  # a write has failed, and nobody would complete the wait for earlier ones
-                commit.set_result(Disconnected("the leader changed before the marker was committed"))
-            elif None not in errors or not leadership.when_committed(end_offset, deadline_ms, partial(_settle, commit)):
-                commit.set_result(None)
-        for ends, commit in zip(by_partition.values(), commits, strict=True):
-            if (failure := await commit) is not None:
-                for index in ends:
-                    results[index] = results[index] or failure
-        return results
-
-
-def _settle(commit: asyncio.Future[LogClusterError | None], error: LogClusterError | None) -> None:
-    if not commit.done():  # nobody waits any more
-        commit.set_result(error)
+                notify(Disconnected("the leader changed before the marker was committed"))
+            elif None not in errors or not leadership.when_committed(end_offset, deadline_ms, notify):
+                notify(None)

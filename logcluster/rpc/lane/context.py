@@ -72,6 +72,16 @@ class DirectCall:
         self._method = method
         self._started = perf_counter()
 
+    @staticmethod
+    def of(answer: Any) -> DirectCall:
+        """Return the call whose `answer` a handler was given."""
+        call: DirectCall = answer.__self__
+        return call
+
+    def time_remaining(self) -> float | None:
+        """As `ServerCall.time_remaining`."""
+        return None if self.deadline is None else max(0.0, self.deadline - self._connection.loop.time())
+
     def answer(self, response: Any) -> None:
         """Send the answer; ignored when the call is over."""
         if not self.is_active:

@@ -2,16 +2,19 @@
 
 import asyncio
 import random
+from types import SimpleNamespace
 
 import pytest
-from support.broker.transaction_broker import TOPIC_ID, Broker
+from support.broker.transaction_broker import OUTCOMES, TOPIC_ID, Broker
 
 from logcluster.broker.replication import transactions
 from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.model.errors import DiskFull, RequestTimedOut, TransactionCoordinatorFenced, UnknownTopicId
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.record.header import iterate_headers
+from logcluster.rpc.lane.context import DirectCall
 from logcluster.storage.log import PartitionLog
+from logcluster.wire.gen.logcluster.internal.v1.transactions_pb2 import WriteMarkersRequest
 
 HERE = TopicIdPartition(TOPIC_ID, 0)
 
@@ -83,3 +86,21 @@ async def test_a_failed_write_fails_all_its_markers_and_continues_nothing(monkey
         assert list(map(type, await task)) == [DiskFull] * 2
     await broker.send(b"a", producer=(1, 1, 0))
     assert broker.coordinator.asked
+
+
+async def test_a_direct_call_writes_at_once_and_responds_before_its_deadline():
+    broker, responses, loop = Broker(), [], SimpleNamespace(time=lambda: 100.0)
+
+    class Call(DirectCall):
+        def answer(self, response):
+            responses.append(response)
+
+    request = WriteMarkersRequest()
+    request.markers.add(producer_id=1, outcome=OUTCOMES["commit"]).partitions.add(topic_id=TOPIC_ID)
+    broker.participant.write_markers_directly(request, None, Call(SimpleNamespace(loop=loop), 1, None, 105.0).answer)
+    assert broker.partition.log.log_end_offset == 1
+    leadership, now_ms = broker.partition.require_leader(), broker.clock.monotonic_ms()
+    leadership.expire_waiters(now_ms + 4_000)
+    assert not responses
+    leadership.expire_waiters(now_ms + 4_900)
+    assert responses[0].markers[0].errors[0].name == "RequestTimedOut"

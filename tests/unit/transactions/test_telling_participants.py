@@ -13,7 +13,13 @@ import pytest
 from support.broker.coordinator_bench import in_virtual_time
 from support.core.transaction_bench import parts
 
-from logcluster.broker.coordinators.transactions.marker_sender import LONG_MS, Marker, MarkerSender, PendingMarkers
+from logcluster.broker.coordinators.transactions.marker_sender import (
+    LONG_MS,
+    REQUESTS_PER_BROKER_MAX,
+    Marker,
+    MarkerSender,
+    PendingMarkers,
+)
 from logcluster.core.coordinators.transactions.records import OpenValue, ProducerKey
 from logcluster.model.errors import (
     BrokerNotAvailable,
@@ -115,9 +121,10 @@ class Scene:
         queues: Sequence[QueuePartitionKey] = (),
         epoch: int = 1,
         producer_epoch: int = 0,
+        continues: bool = False,
     ) -> None:
         producer = ProducerKey(7, producer_epoch)
-        value = OpenValue("committing", producer, parts(*indexes), tuple(groups), 0, queues=tuple(queues))
+        value = OpenValue("committing", producer, parts(*indexes), tuple(groups), 0, continues, tuple(queues))
         self.sender.begin(SHARD, name, value, coordinator_epoch=epoch)
 
     async def pass_time(self, delay_ms: int) -> None:
@@ -313,3 +320,15 @@ async def test_a_slow_participant_gets_enough_time(method):
         scene.end("a", 0, groups=["g"], queues=[QueuePartitionKey("g", *parts(0)[0])])
         await scene.pass_time(20_000)
         assert scene.told == ["a"]
+
+
+@in_virtual_time
+async def test_markers_that_open_a_transaction_leave_in_their_turn_up_to_the_limit_of_requests() -> None:
+    async with playing() as scene:
+        for number in range(REQUESTS_PER_BROKER_MAX + 2):
+            scene.end(f"a{number}", 0, continues=True)
+            scene.end(f"b{number}", 1, continues=True)
+            await asyncio.sleep(0)
+        assert [len(markers) for _, markers in scene.requests] == [2] * REQUESTS_PER_BROKER_MAX
+        await scene.pass_time(20)
+        assert scene.sender.waiting_count == 0

@@ -4,7 +4,8 @@ Partitions receive markers, groups `EndOffsets`, and queues `EndSettlements`. Th
 step can be delayed but cannot fail. A participant that does not respond is located again and retried after a pause. If
 the transaction's shard moves, its new leader continues the work.
 
-One request to a broker covers many transactions: while it is in flight, further markers accumulate. A partition that
+One request to a broker covers many transactions: while it is in flight, further markers accumulate. Those that open a
+continued transaction do not wait, because a batch that overtakes its marker must call the coordinator. A partition that
 cannot commit its marker gets separate requests from then on, so that it delays only its own transactions.
 """
 
@@ -126,12 +127,14 @@ _Address = tuple[int, TopicIdPartition | None]
 class _Broker:
     """The markers that wait for one broker, or for one partition that gets separate requests."""
 
-    __slots__ = ("has_timer", "under_way_count", "waiting")
+    __slots__ = ("has_timer", "is_starting", "under_way_count", "waiting")
 
     def __init__(self) -> None:
         self.waiting: list[Marker] = []
         self.under_way_count = 0
         self.has_timer = False
+        self.is_starting = False
+        """A task is about to take what waits."""
 
 
 class MarkerSender:
@@ -242,7 +245,9 @@ class MarkerSender:
         if broker is None:
             broker = self._brokers[key] = _Broker()
         broker.waiting.append(marker)
-        if not broker.under_way_count:
+        if broker.is_starting:
+            return
+        if broker.under_way_count < (REQUESTS_PER_BROKER_MAX if marker.pending.continues else 1):
             self._start(key, broker)
         elif not broker.has_timer:
             broker.has_timer = True
@@ -250,6 +255,7 @@ class MarkerSender:
 
     def _start(self, key: _Address, broker: _Broker) -> None:
         broker.under_way_count += 1
+        broker.is_starting = True
         self._scope.spawn(self._serve(key, broker), name="markers")
 
     def _overlap(self, key: _Address, broker: _Broker) -> None:
@@ -260,6 +266,7 @@ class MarkerSender:
 
     async def _serve(self, key: _Address, broker: _Broker) -> None:
         """Send a broker's markers until none are left."""
+        broker.is_starting = False
         while broker.waiting:
             markers = broker.waiting[:MARKERS_PER_REQUEST_MAX]
             del broker.waiting[:MARKERS_PER_REQUEST_MAX]
