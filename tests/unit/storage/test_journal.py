@@ -233,7 +233,7 @@ def test_the_first_batch_of_a_segment_makes_its_name_durable(node):
 
 
 def test_the_first_gap_is_recorded_before_it_counts(node, batch):
-    node.log.append(batch(20), allow_gap=True)
+    node.log.append(batch(8) + batch(20), allow_gap=True)
     flush(node)
     assert_recovers(node, node.read_all())
 
@@ -428,6 +428,12 @@ def test_entries_stay_if_another_thread_has_received_the_write_error(storage, mo
             waits_or_ended.wait()
             raise
 
+    def report_slowly(error, fail=node.manager.fail):
+        if rival == "fence" and threading.current_thread() is not thread:
+            thread.join()
+        return fail(error)
+
+    monkeypatch.setattr(node.manager, "fail", report_slowly)
     thread, log = threading.Thread(target=retire), node.log
     monkeypatch.setattr(SimulatedFile, "sync", fail_slowly)
     node.append()
