@@ -223,6 +223,8 @@ LOGS: Final = (
     _counter("logcluster_log_appended_records_total", "Records appended to logs.", "role"),
     _histogram("logcluster_log_flush_duration_seconds", "Duration of a disk flush, which may cover several logs."),
     _gauge("logcluster_log_flushes_waiting", "Logs waiting to be flushed, including logs with flush.mode=async."),
+    _gauge("logcluster_journal_size_bytes", "Size of the journal entries that a restart would replay."),
+    _counter("logcluster_journal_written_bytes_total", "Bytes written to the journal, in addition to the logs."),
     _counter("logcluster_move_sent_bytes_total", "Bytes that the broker copied to the new replicas of moves."),
     _counter("logcluster_move_received_bytes_total", "Bytes that moves copied to new replicas on the broker."),
     _gauge("logcluster_compaction_remaining_bytes", "Bytes that the running log compaction has yet to read."),

@@ -229,10 +229,16 @@ NODES: Final = Dashboard(
                 ),
                 graph(
                     "Bytes appended",
+                    (rate("logcluster_journal_written_bytes_total", "instance"), "journal {{instance}}"),
                     (rate("logcluster_log_appended_bytes_total", "instance, role"), "{{role}} {{instance}}"),
                     unit="Bps",
                 ),
-                graph("Log size", ("logcluster_log_size_bytes{$nodes}", "{{instance}}"), unit="bytes"),
+                graph(
+                    "Log size",
+                    ("logcluster_log_size_bytes{$nodes}", "{{instance}}"),
+                    ("logcluster_journal_size_bytes{$nodes}", "journal {{instance}}"),
+                    unit="bytes",
+                ),
                 graph(
                     "Compaction throughput",
                     (rate("logcluster_compaction_read_bytes_total", "instance"), "read {{instance}}"),

@@ -130,6 +130,9 @@ class LogSource:
         sink.put("logcluster_log_replicas_refusing", self._replicas.reporter.refusing_count())
         sink.put("logcluster_log_flushes_waiting", self._replicas.flusher.dirty_count)
         sink.put_histogram("logcluster_log_flush_duration_seconds", self.flushes)
+        journal = self._replicas.log_manager.journal
+        sink.put("logcluster_journal_size_bytes", 0 if journal is None else journal.size_bytes)
+        sink.put("logcluster_journal_written_bytes_total", 0 if journal is None else journal.written_bytes)
         sink.put("logcluster_producers", sums.producers)
         sink.put("logcluster_move_sent_bytes_total", self._replicas.sent_copies.copied_bytes)
         sink.put("logcluster_move_received_bytes_total", self._replicas.received_copies.copied_bytes)

@@ -58,8 +58,8 @@ class FaultKind(StrEnum):
     STALE_BLOCK = "stale-block"
     DERIVED_DAMAGE = "derived-damage"
     WIPE = "wipe"
-    OLD_COPY = "old-copy"
     JOURNAL_DAMAGE = "journal-damage"
+    OLD_COPY = "old-copy"
 
 
 class FaultGroup(StrEnum):

@@ -48,7 +48,7 @@ class DurableEntries:
     def __init__(self, disk: SimulatedDisk, directory: str) -> None:
         parent, _, name = directory.rpartition("/")
         metadata = PartitionMetadata.from_directory_name(name)
-        self._key = metadata and TopicIdPartition(metadata.topic_id, metadata.topic_partition.partition)
+        self._key = TopicIdPartition(metadata.topic_id, metadata.topic_partition.partition) if metadata else None
         self._disk = disk
         self._directory = f"{parent}/{JOURNAL_DIRECTORY}"
         self._journal = _JOURNALS.setdefault(disk, _ParsedJournal())

@@ -297,6 +297,7 @@ SCENARIOS: Final = (
         ablation="torn-tail-is-cut",
         expected=frozenset({"partition-not-writable", "partition-not-readable"}),
         play=_tail_torn,
+        options=StageOptions(settings={"data.journal_bytes": 0}),  # it would restore the first unsynced write
         patch=Patch(
             Edit(
                 LogRecovery._judge,

@@ -62,6 +62,7 @@ def hosting(*partitions: Partition) -> Any:
         reporter=SimpleNamespace(refusing_count=lambda: 0),
         sent_copies=SimpleNamespace(copied_bytes=7),
         received_copies=SimpleNamespace(copied_bytes=8),
+        log_manager=SimpleNamespace(journal=SimpleNamespace(size_bytes=3, written_bytes=5)),
         flusher=Flusher(InlineDisk(), on_failure=lambda error: None),
         compactor=SimpleNamespace(
             remaining_bytes=5, pass_count=1, read_bytes=9, removed_bytes=4, removed_record_count=3
@@ -78,6 +79,7 @@ async def test_logs_and_replication_are_summed() -> None:
     report(partition, 1)
     found = values(LogSource(hosting(partition), SystemClock()).collect)
     assert found["partitions"] == found["partitions_led"] == 1
+    assert (found["journal_size_bytes"], found["journal_written_bytes_total"]) == (3, 5)
     assert found["log_size_bytes"] == found["log_appended_bytes_total leader"] == partition.log.size_bytes > 0
     assert found["log_appended_records_total leader"] == 3
     assert found["log_appended_records_total follower"] == 0
