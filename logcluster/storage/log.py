@@ -314,7 +314,7 @@ class PartitionLog:
             if (
                 header.base_offset != end_offset
                 or header.leader_epoch != self._history.latest_epoch
-                or header.attributes & TRANSACTIONAL_FLAG
+                or (header.attributes & TRANSACTIONAL_FLAG and end_offset < self._history.transactions_from)
             ):
                 self._extend_history(header, end_offset, allow_gap)
                 end_offset = header.base_offset

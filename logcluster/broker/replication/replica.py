@@ -23,7 +23,7 @@ from logcluster.model.probes import probe
 from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import read_marker
-from logcluster.record.header import TRANSACTIONAL_FLAG
+from logcluster.record.header import CONTROL_FLAG, TRANSACTIONAL_FLAG
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.log import PartitionLog
@@ -218,7 +218,9 @@ class Replica:
                     now_ms,
                 )
                 if header.attributes & TRANSACTIONAL_FLAG:
-                    marker = read_marker(data[position : position + header.size_bytes], header)
+                    marker = None
+                    if header.attributes & CONTROL_FLAG:
+                        marker = read_marker(data[position : position + header.size_bytes], header)
                     self.producers.record_transactional(header.producer_id, header.base_offset, marker)
             position += header.size_bytes
             record_count += header.record_count
