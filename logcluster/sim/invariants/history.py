@@ -363,7 +363,8 @@ class Copy:
         batches = self.history.batches
         while self.durable_to < limit:
             header = walk.next()
-            is_compacted = self.history.is_compacted
+            # A misdirected batch of another log could pass for one after a gap.
+            is_compacted = self.history.is_compacted and not self.was_damaged
             if header is None or (
                 header.base_offset > max(self.durable_to, self.log_start_offset) and not is_compacted
             ):

@@ -8,6 +8,7 @@ from invariants_support import Scene, found
 from logcluster.core.metadata.records import PartitionChangeRecord
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.record.header import read_header
+from logcluster.storage.journal.writer import Round
 from logcluster.storage.log_flush import PendingFlush
 
 
@@ -149,6 +150,7 @@ def test_a_high_watermark_that_no_leader_had() -> None:
 def test_a_commitment_that_is_not_on_the_disks(monkeypatch: pytest.MonkeyPatch) -> None:
     async def act(scene: Scene) -> None:
         monkeypatch.setattr(PendingFlush, "run", lambda *_: None)
+        monkeypatch.setattr(Round, "sync", lambda *_: None)
         await scene.write(1)
 
     assert found(act)[0] == "high-watermark-not-replicated"
@@ -157,6 +159,7 @@ def test_a_commitment_that_is_not_on_the_disks(monkeypatch: pytest.MonkeyPatch) 
 def test_page_caches_are_enough_with_flush_mode_async(monkeypatch: pytest.MonkeyPatch) -> None:
     async def act(scene: Scene) -> None:
         monkeypatch.setattr(PendingFlush, "run", lambda *_: None)
+        monkeypatch.setattr(Round, "sync", lambda *_: None)
         await scene.write(1)
 
     assert found(act, flush_mode="async") == []
@@ -227,6 +230,7 @@ def test_a_member_without_the_records_is_no_member() -> None:
 def test_a_damaged_member_is_excused() -> None:
     async def act(scene: Scene) -> None:
         follower = scene.followers[0]
+        scene.node(follower).logs.checkpoint()  # empties the journal
         follower.disk.flip_bit(f"{scene.copy(follower).directory}/{0:020d}.log", 600)
         scene.commit(change(scene, in_sync_replicas=(scene.leader.node_id, follower.node_id)))
         scene.invariants.at_checkpoint()
@@ -240,6 +244,7 @@ def test_damage_among_deleted_records_excuses_what_is_written_behind_it() -> Non
     async def act(scene: Scene) -> None:
         await scene.administer(lambda client: client.admin.delete_records({("orders", 0): 12}))
         follower = scene.followers[0]
+        scene.node(follower).logs.checkpoint()  # empties the journal
         follower.disk.flip_bit(f"{scene.copy(follower).directory}/{0:020d}.log", 600)
         scene.invariants.at_checkpoint()
         assert scene.copy(follower).excuse is not None
@@ -253,6 +258,7 @@ def test_damage_excuses_what_the_node_had_reported_before_it_was_committed() -> 
     async def act(scene: Scene) -> None:
         follower = scene.followers[0]
         copy = scene.copy(follower)
+        scene.node(follower).logs.checkpoint()  # empties the journal
         content = scene.segment(follower).durable
         position = 0
         while (header := read_header(content, position)).next_offset < copy.log_end_offset:
