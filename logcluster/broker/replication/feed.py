@@ -72,6 +72,9 @@ MARKERS_SIZE_BYTES_MAX: Final = 64 * KIB
 """Of markers that are sent to a follower without room for records."""
 PARTITIONS_PER_MESSAGE_MAX: Final = 100
 HIGH_WATERMARK_DELAY_MS: Final = 20
+HIGH_WATERMARK_DELAY_MS_PER_PARTITION: Final = 5
+"""With many active partitions, each gets data less often, so a longer delay is needed to save their updates."""
+HIGH_WATERMARK_DELAY_MS_MAX: Final = 250
 PATIENCE_MS: Final = 2
 SUBSCRIPTIONS_MAX: Final = 100_000
 _NO_ROOM: Final = DiskSpaceLevel.NONE
@@ -212,6 +215,7 @@ class ReplicaFeed:
         self._cold_waiter: asyncio.Future[None] | None = None
         self.unsent_high_watermarks: dict[FeedSubscription, None] = {}
         self._high_watermark_timer: asyncio.TimerHandle | None = None
+        self._high_watermark_delay_ms = HIGH_WATERMARK_DELAY_MS
         self._patience_timer: asyncio.TimerHandle | None = None
         self._hello = broker_epoch
         """To be sent with the first message; 0 afterwards."""
@@ -387,12 +391,14 @@ class ReplicaFeed:
         """Send those of `unsent_high_watermarks` that no data has carried by then."""
         if self._high_watermark_timer is None:
             self._high_watermark_timer = self._loop.call_later(
-                HIGH_WATERMARK_DELAY_MS / 1000, self._release_high_watermarks
+                self._high_watermark_delay_ms / 1000, self._release_high_watermarks
             )
 
     def _release_high_watermarks(self) -> None:
         self._high_watermark_timer = None
         unsent, self.unsent_high_watermarks = self.unsent_high_watermarks, {}
+        delay_ms = min(len(unsent) * HIGH_WATERMARK_DELAY_MS_PER_PARTITION, HIGH_WATERMARK_DELAY_MS_MAX)
+        self._high_watermark_delay_ms = max(delay_ms, HIGH_WATERMARK_DELAY_MS)
         late = [subscription for subscription in unsent if subscription.has_news_without_data()]
         if late:
             self.ready.update(dict.fromkeys(late))

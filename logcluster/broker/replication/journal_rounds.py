@@ -1,7 +1,7 @@
 """Group commit through the journal: one write and one sync for all partitions that became dirty since the last round.
 
 A round starts after the turn's batches have been sent to the followers. The sync runs on a thread, so that a hanging
-disk never stops the event loop. If syncs are fast, the loop waits briefly, which costs less than being woken.
+disk never stops the event loop.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
-from typing import Final
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.model.errors import StorageFailure
@@ -22,10 +21,6 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.journal.writer import Journal, Round
 from logcluster.storage.log_health import storage_failure
-
-WAIT_S: Final = 0.001
-WAITS_MISSED_MAX: Final = 4
-WAIT_AGAIN_AFTER_ROUNDS: Final = 64
 
 
 class JournalRounds:
@@ -64,7 +59,6 @@ class JournalRounds:
         self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
         self._syncing: asyncio.Future[OSError | None] | None = None
-        self._slow_rounds = 0
         self._has_stopped = False
 
     def wake(self) -> None:
@@ -103,17 +97,11 @@ class JournalRounds:
     def _start_sync(self, written: Round[Partition]) -> None:
         disk, work, began_s = self._disk, partial(self._sync, written), perf_counter()
         if isinstance(disk, ThreadedDisk):
-            waits = self._slow_rounds % WAIT_AGAIN_AFTER_ROUNDS < WAITS_MISSED_MAX and not written.rejected
-            syncing = disk.submit(work, block_s=WAIT_S if waits else 0)
+            syncing = disk.submit(work)  # saves the turns of a task
         else:
             syncing = self._scope.spawn(disk.run(work), name="journal")
-        if syncing.done():
-            self._slow_rounds = 0
-            self._complete(written, began_s, syncing)
-        else:
-            self._slow_rounds += 1
-            self._syncing, self.began_s = syncing, self._loop.time()
-            syncing.add_done_callback(partial(self._complete, written, began_s))
+        self._syncing, self.began_s = syncing, self._loop.time()
+        syncing.add_done_callback(partial(self._complete, written, began_s))
 
     def _sync(self, written: Round[Partition]) -> OSError | None:
         try:
