@@ -384,7 +384,9 @@ class LogManager:
         )
         open_for_use = partial(self._new_log, metadata, context, config)
         directory = join(self.directory, name)
-        return Recheck(self._filesystem, directory, error, end_offset_min, open_for_trial, open_for_use, self.fail)
+        return Recheck(
+            self._filesystem, directory, error, end_offset_min, open_for_trial, open_for_use, self.fail, self.journal
+        )
 
     def readmit(self, look: Recheck, log: PartitionLog) -> bool:
         """Return a rechecked log to service. If the recheck is outdated, close the log and return false."""

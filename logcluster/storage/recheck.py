@@ -17,6 +17,7 @@ from logcluster.model.errors import CorruptLog, LogClusterError, StorageFailure
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.checkpoints import QUARANTINE_FILE
 from logcluster.storage.filesystem import Filesystem, join
+from logcluster.storage.journal.writer import Journal
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_health import storage_failure
 
@@ -42,13 +43,19 @@ class Recheck:
     open_for_trial: Callable[[], PartitionLog]
     open_for_use: Callable[[], PartitionLog]
     fail: Callable[[StorageFailure], StorageFailure]
+    journal: Journal | None = None
 
     def run(self) -> PartitionLog | None:
         """Read everything; returns the log, open and no longer marked as damaged, or None if it is not sound.
 
         Raises:
-            StorageFailure: the mark cannot be removed; the directory has stopped.
+            StorageFailure: the log cannot be synced, or the mark removed; the directory has stopped.
         """
+        try:
+            if self.journal is not None:  # the trial ignores a failed sync, so a checkpoint would drop the entries
+                self.journal.sync_log(self.directory)
+        except OSError as error:
+            raise self.fail(storage_failure(error, self.directory)) from error
         try:
             if not self._is_sound():
                 return None

@@ -224,13 +224,20 @@ class Journal:
         active.allocated_bytes = target
         return True
 
+    def sync_log(self, directory: str) -> None:
+        """Sync the segments that a log's entries cover; on any thread."""
+        self._write_back(self._covered(directory))
+
+    def _covered(self, directory: str) -> list[_CoveredLog]:
+        return [log for file in (self._other, self._active) if (log := file.logs.get(directory))]
+
     def fence(self, log: PartitionLog) -> None:
         """Void a log's entries, because it is about to be truncated or replaces a deleted one. Blocks on the disk.
 
         Raises:
             DiskFull: the entries are still valid.
         """
-        covered = [file.logs[log.directory] for file in (self._other, self._active) if log.directory in file.logs]
+        covered = self._covered(log.directory)
         if not covered:
             return
         probe("storage.journal.fenced")

@@ -7,7 +7,12 @@ from collections.abc import Callable, Sequence
 
 from support.broker.coordinator_bench import TOPIC_ID, GatedDisk, Roles, in_virtual_time, make_partition
 
-from logcluster.broker.replication.feed import HIGH_WATERMARK_DELAY_MS, PATIENCE_MS, ReplicaFeed
+from logcluster.broker.replication.feed import (
+    HIGH_WATERMARK_DELAY_MS,
+    HIGH_WATERMARK_DELAY_MS_MAX,
+    PATIENCE_MS,
+    ReplicaFeed,
+)
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.record.batch import read_header
@@ -63,16 +68,16 @@ class Follower:
     def fail(self, error: BaseException) -> None:
         raise error
 
-    async def subscribe(self) -> None:
-        subscribe = pb.PartitionSubscribe(handle=HANDLE, topic_id=TOPIC_ID, leader_epoch=0)
+    async def subscribe(self, handle: int = HANDLE) -> None:
+        subscribe = pb.PartitionSubscribe(handle=handle, topic_id=TOPIC_ID, leader_epoch=0)
         await self.feed.take(pb.ReplicateRequest(subscribe=[subscribe], credit_bytes=1 << 20))
 
     def append(self, *, is_patient: bool = False) -> None:
         batch = build_batch([(5, None, b"x", [])])
-        self.partition.require_leader().write(batch, read_header(batch), is_patient=is_patient)
+        self.partition.require_leader().write_all([(batch, read_header(batch))], is_patient=is_patient)
 
-    async def report(self, offset: int) -> None:
-        report = pb.ProgressReport(handle=HANDLE, reported_offset=offset, log_end_offset=offset)
+    async def report(self, offset: int, handle: int = HANDLE) -> None:
+        report = pb.ProgressReport(handle=handle, reported_offset=offset, log_end_offset=offset)
         await self.feed.take(pb.ReplicateRequest(reports=[report]))
 
     def take(self) -> list[tuple[bool, int]]:
@@ -130,4 +135,26 @@ async def test_a_patient_batch_goes_out_with_the_next_one_or_alone_after_a_while
     follower.append(is_patient=True)
     await follower.clock.sleep_ms(PATIENCE_MS + 1)
     assert follower.take() == [(True, 0)]
+    follower.feed.close()
+
+
+@in_virtual_time
+async def test_high_watermarks_wait_longer_only_while_many_partitions_are_active() -> None:
+    follower = Follower()
+    partitions = [make_partition(follower.clock) for _ in range(60)]
+    for handle, follower.partition in enumerate(partitions):
+        Roles(follower.partition).lead(0)
+        await follower.subscribe(handle)
+    short_ms, long_ms = HIGH_WATERMARK_DELAY_MS, HIGH_WATERMARK_DELAY_MS_MAX
+    for offset, (count, delay_ms) in enumerate([(60, short_ms), (1, long_ms), (1, short_ms)], 1):
+        for follower.partition in partitions[:count]:
+            follower.append()
+        await follower.clock.sleep_ms(1)
+        follower.take()
+        for handle in range(count):
+            await follower.report(offset, handle)
+        await follower.clock.sleep_ms(delay_ms - 1)
+        assert follower.take() == []
+        await follower.clock.sleep_ms(2)
+        assert follower.take() == [(False, offset)] * count
     follower.feed.close()

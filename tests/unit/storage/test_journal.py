@@ -287,6 +287,22 @@ def test_a_quarantined_log_keeps_its_entries_for_the_recheck(node, end):
     assert node.read_all() == expected
 
 
+def test_a_sync_that_fails_during_a_recheck_loses_no_entries(node):
+    expected = node.read_all()
+    node.log.fail(CorruptLog("cannot read"))
+    node.disk.fail_next("sync", errno.EIO, path_contains=".log")
+    with suppress(StorageFailure):
+        node.manager.prepare_recheck(node.key).run()
+    node.manager.checkpoint()
+    cut_power(node)
+    start(node)
+    look = node.manager.prepare_recheck(node.key)
+    log = look.run()
+    assert log is not None
+    assert node.manager.readmit(look, log)
+    assert node.read_all() == expected
+
+
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_segment_becomes_younger_only_if_the_replay_restores_records(node, is_lost):
     path, written_ms = node.log.files.segments.active.path, node.disk.now_ms()
