@@ -373,7 +373,15 @@ PAGE: Final = re.compile(r"(?<![\w/.-])((?:[\w-]+/)*[\w-]+\.md)(?:#([\w-]+))?")
 PROMISE: Final = re.compile(r"\bP\d+\b")
 DECISION: Final = re.compile(r"\bADR[ -]?(\d+)")
 SOURCE_FILE: Final = re.compile(r"`((?:[a-z_]+/)+[a-z_]+\.py)`")
-WRITTEN_BY_COMMANDS: Final = {"ablations.md", "changelog.md", "docs/guide.md", "guide.md", "results.md", "table.md"}
+WRITTEN_BY_COMMANDS: Final = {
+    "ablations.md",
+    "changelog.md",
+    "docs/guide.md",
+    "guide.md",
+    "results.md",
+    "spread.md",
+    "table.md",
+}
 """Names that examples, tests and the site give to files they write."""
 ELSEWHERE: Final = {"doc/keepalive.md", "docs/logs.md"}
 """Pages of other projects or of released versions."""
