@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import invariants_support
 import pytest
-from invariants_support import Scene, found
+from invariants_support import SETTINGS, Scene, found
 
 from logcluster.broker.controller.driver import ActiveTerm
 from logcluster.core.metadata.image import MetadataImage
@@ -31,6 +31,12 @@ from logcluster.storage.raft_store import RaftStore
 pytestmark = pytest.mark.medium
 
 # -- metadata ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def without_journal(monkeypatch):
+    """The journal would restore the segments that a test damages."""
+    monkeypatch.setitem(SETTINGS, "data.journal_bytes", 0)
 
 
 def registration(scene: Scene) -> PartitionRegistration:
@@ -323,6 +329,7 @@ def test_a_committed_entry_is_in_the_stores_of_a_majority(lost_count: int, expec
 
 
 @pytest.mark.parametrize(("lost_count", "expected"), [(1, []), (2, ["durability-gap"])])
+@pytest.mark.usefixtures("without_journal")
 def test_records_stay_on_as_many_disks_as_were_asked_for(lost_count: int, expected: list[str]) -> None:
     async def act(scene: Scene) -> None:
         for follower in scene.followers[:lost_count]:
@@ -344,6 +351,7 @@ def test_a_name_that_is_not_durable_holds_nothing() -> None:
     assert found(act) == ["durability-gap"]
 
 
+@pytest.mark.usefixtures("without_journal")
 def test_a_restart_that_loses_records() -> None:
     async def act(scene: Scene) -> None:
         machine = scene.followers[0]
@@ -356,6 +364,7 @@ def test_a_restart_that_loses_records() -> None:
     assert "restart-lost-records" in found(act)
 
 
+@pytest.mark.usefixtures("without_journal")
 def test_a_log_set_aside_for_no_reason() -> None:
     async def act(scene: Scene) -> None:
         machine = scene.followers[0]

@@ -80,10 +80,11 @@ def test_a_producer_goes_on_where_it_was_when_a_leader_dies() -> None:
 
 def test_what_is_sent_again_and_appended_again_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def cut(world: World, workload: Workload) -> None:
-        for node in world.nodes.values():
-            for _ in range(10):
-                world.network.reset(node.name, "client-kafka-producer-0")
-                await world.sleep_ms(40)
+        for _ in range(1_000):
+            await world.sleep_ms(1)
+            for node in world.nodes.values():
+                if any(len(one.waiters) for one in node.node.context.replicas.awaited_leaderships()):
+                    world.network.reset(node.name, "client-kafka-producer-0")  # appended, and not yet acknowledged
 
     options = KafkaOptions(producers=(PRODUCER,))
     assert findings(run(options, duration_ms=300, then=cut)) == set()
