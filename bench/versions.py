@@ -3,7 +3,7 @@
     python bench/versions.py --old COMMIT                          # against the checkout this file is in
     python bench/versions.py --old COMMIT --work spread-100 ack --flush-mode sync --rounds 5
     python bench/versions.py --old HEAD --new-python OTHER         # the same code on two interpreters
-    python bench/versions.py --old HEAD --old-env LOGCLUSTER_NODE_EVENT_LOOP=asyncio
+    python bench/versions.py --old HEAD --new-env LOGCLUSTER_NODE_EVENT_LOOP=uvloop
 
 A ratio is new / old: the median over adjacent pairs of measurements, with its quartiles. Read those of CPU time first.
 `--old HEAD` with nothing else shows the noise. No workload shares its brokers with another. There are two schedules:

@@ -56,7 +56,6 @@ COMPILED_SCENARIOS: Final = (
     "leader-kill double-failover quick-reboot group-under-fire queue-under-fire running-totals kafka-clients"
 )
 UVLOOP: Final = "env LOGCLUSTER_NODE_EVENT_LOOP=uvloop"
-ASYNCIO: Final = "env LOGCLUSTER_NODE_EVENT_LOOP=asyncio"
 JUNIT: Final = f"--junitxml={SCRATCH}/{readers.JUNIT_FILE}"
 BUILD: Final = Step(["scripts/compiled"], skip_status=3, needs="a C compiler")
 BUILD_TESTS: Final = "tests/e2e/test_compiled_build.py"
@@ -124,7 +123,7 @@ def _tests(files: dict[str, list[str]]) -> Iterator[Part]:
     yield from _long("long/virtual", 30, *_workers("unit"), *_folders([*files["unit"], *files["simulation"]]))
     yield from _long("long/cluster", 30, f"--ignore={BUILD_TESTS}", *_folders(files["cluster"]))
     for number, shard in _shards(files["cluster"], 10):
-        yield _pytest(f"asyncio/{number}", 3, *_workers("cluster"), *NOT_LONG, *shard, prefix=ASYNCIO)
+        yield _pytest(f"uvloop/{number}", 3, *_workers("cluster"), *NOT_LONG, *shard, prefix=UVLOOP)
 
 
 def _compiled(root: Path, files: dict[str, list[str]]) -> Iterator[Part]:

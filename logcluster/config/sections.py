@@ -91,9 +91,9 @@ class NodeSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     core."""
     process: Annotated[int, Meta(ge=0, lt=PROCESSES_MAX)] | None = None
     """Run only this one of the `node.processes`, counted from 0. If unset, all of them are started."""
-    event_loop: Literal["asyncio", "uvloop", "auto"] = "auto"
-    """Event loop implementation. uvloop is part of `logcluster[server]` and uses less CPU time than asyncio's loop.
-    `auto` uses uvloop 0.23 or later if it is installed."""
+    event_loop: Literal["asyncio", "uvloop", "auto"] = "asyncio"
+    """Event loop implementation. `uvloop` requires `logcluster[uvloop]` and saves up to a sixth of the CPU time, most
+    with `flush.mode=sync` and the compiled build. `auto` uses uvloop if it is installed."""
 
 
 PORT_KEYS: Final = ("grpc_port", "lane_port", "http_port", "kafka_port", "amqp_port", "mqtt_port", "sqs_port")

@@ -23,8 +23,6 @@ M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
 M_ARENA_MAX: Final = -8
 HEAP_THRESHOLD_BYTES: Final = 8 * MIB
-UVLOOP_VERSION_MIN: Final = (0, 23)
-"""An application that runs brokers in its tests may have installed an older version for itself."""
 REPLACED_MAX: Final = 1_000
 """Partitions, say, of which each is some three objects."""
 
@@ -121,9 +119,6 @@ def event_loop_factory(kind: str) -> Callable[[], asyncio.AbstractEventLoop]:
             "node.event_loop is uvloop, which is not installed",
             hint="pip install 'logcluster[uvloop]', or set node.event_loop to auto or asyncio",
         ) from error
-    version: str = getattr(uvloop, "__version__", "0")
-    if kind == "auto" and tuple(map(int, version.split(".")[:2])) < UVLOOP_VERSION_MIN:
-        return new_event_loop
     return uvloop.new_event_loop
 
 

@@ -46,7 +46,7 @@ def test_every_entry_of_every_catalogue_runs_once(plan: list[Part]) -> None:
         "chaos chaos-matrix": {**written(), **generated()},
         "chaos-secure": ["amqp-clients", "mqtt-clients", "sqs-clients", "kafka-clients", "backup-restore"],
         "crash-points": [f"{shard}/100" for shard in range(1, 101)],
-        "asyncio kubelet differential differential-rabbitmq": [
+        "uvloop kubelet differential differential-rabbitmq": [
             file for file in files if file.split("/")[1] in REAL_PROCESSES
         ],
         "amqp-suites bounds": ["go", "amqp", "kombu", "celery", "stubs", "oldest", "shared", "newest"],

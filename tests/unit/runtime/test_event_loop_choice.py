@@ -32,8 +32,3 @@ def test_without_uvloop_only_who_asks_for_it_is_refused(monkeypatch: pytest.Monk
     assert [kind_that_runs(kind) for kind in ("asyncio", "auto")] == ["asyncio", "asyncio"]
     with pytest.raises(InvalidConfig, match="uvloop, which is not installed"):
         kind_that_runs("uvloop")
-
-
-def test_auto_ignores_an_unsupported_uvloop(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("uvloop.__version__", "0.19.0")
-    assert kind_that_runs("auto") == "asyncio"
