@@ -121,8 +121,19 @@ class ClientSocket:
             self.is_reading = is_reading
             if is_reading:
                 self.transport.resume_reading()
+                if self._below_tls is not None:
+                    asyncio.get_running_loop().call_soon(self._follow_below_tls)  # after TLS has delivered its input
             else:
                 self.transport.pause_reading()
+                self._follow_below_tls()
+
+    def _follow_below_tls(self) -> None:
+        """A paused TLS layer would go on reading, and discard its input at the end of the stream."""
+        if (below := self._below_tls) is not None and not below.is_closing():
+            if self.is_reading:
+                below.resume_reading()
+            else:
+                below.pause_reading()
 
     def shut(self, *, lingers: bool) -> None:
         """End the output.
