@@ -27,6 +27,7 @@ class _Entry:
     """When this process first reported the log in this leader epoch."""
     disputes: bool
     """The replica refuses to follow the leader, or refused to follow the last one."""
+    is_torn: bool
 
 
 class LogReports:
@@ -69,18 +70,20 @@ class LogReports:
         if is_withdrawn or not reports:
             self._drop_reports(broker_id)
         for partition, report in reports:
-            self._enter(broker_id, partition, report)
+            self._enter(heartbeat, partition, report)
         return has_gained_trust or is_withdrawn
 
-    def _enter(self, broker_id: int, partition: PartitionRegistration, report: ReplicaReport) -> None:
-        key = (partition.topic_id, partition.partition)
+    def _enter(self, heartbeat: Heartbeat, partition: PartitionRegistration, report: ReplicaReport) -> None:
+        broker_id, key = heartbeat.broker_id, (partition.topic_id, partition.partition)
         entries = self._entries.setdefault(key, {})
         since_ms, disputes = self._now_ms, report.refuses
         if (before := entries.get(broker_id)) is not None:
             age = report.partition_leader_epoch - before.report.partition_leader_epoch
             since_ms = before.since_ms if age == 0 else since_ms
             disputes = disputes or (before.disputes and age <= 1 and partition.leader_id is None)
-        entries[broker_id] = _Entry(report, since_ms, disputes)
+        entries[broker_id] = _Entry(
+            report, since_ms, disputes, key in heartbeat.torn_logs and broker_id not in self._old_torn
+        )
         self._reported.setdefault(broker_id, set()).add(key)
 
     def expect(self, broker_id: int) -> None:
@@ -152,6 +155,9 @@ class LogReports:
             if waited_ms < self._wait_ms:
                 present = (member for member in partition.replicas if member in active or member in self._returning)
                 awaited = {*eligible, *(member for member in present if member not in self._old_torn)}
+                if all(member in entries and entries[member].is_torn for member in eligible):
+                    # A replica that was fenced just before the others may have the only intact log.
+                    awaited.update(partition.replicas)
                 overall = _best(partition, eligible, logs)  # its broker may have failed again
                 is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
             else:

@@ -76,7 +76,7 @@ class Heartbeat:
     log_directory_failed: bool = False
     failed_replicas: tuple[FailedReplica, ...] = ()
     torn_logs: Mapping[tuple[TopicId, int], int] = field(default_factory=dict)
-    """The end offsets of the broker's torn logs, by topic ID and partition. Used only if it sends no reports."""
+    """The end offsets of the broker's torn logs, by topic ID and partition."""
     has_unverified_logs: bool | None = None
     """None if the broker is too old to send `replica_reports`."""
     replica_reports: Mapping[tuple[TopicId, int], ReplicaReport] = field(default_factory=dict)

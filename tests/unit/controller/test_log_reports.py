@@ -31,12 +31,14 @@ def down():
     return bench
 
 
-def report(bench, broker_id, end_offset, epochs=((0, 0),), *, age=0, **facts):
+def report(bench, broker_id, end_offset, epochs=((0, 0),), *, age=0, is_torn=False, **facts):
     part = bench.part()
     log = ReplicaReport(
         partition_leader_epoch=part.leader_epoch - age, end_offset=end_offset, leader_epochs=epochs, **facts
     )
-    bench.beat(broker_id, has_unverified_logs=True, replica_reports={(part.topic_id, 0): log})
+    key = part.topic_id, 0
+    torn_logs = {key: end_offset} if is_torn else {}
+    bench.beat(broker_id, has_unverified_logs=True, replica_reports={key: log}, torn_logs=torn_logs)
 
 
 def comes_back(bench, broker_id, *log, **facts):
@@ -78,6 +80,25 @@ def test_a_replica_that_is_not_eligible_leads_only_if_it_continues_the_log(down,
     comes_back(down, 0, 5)
     comes_back(down, 1, 5)
     assert down.part().leader_id in leaders
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_every_replica_is_awaited_if_all_eligible_logs_are_torn(down, returns):
+    comes_back(down, 0, 2, is_torn=True)
+    comes_back(down, 1, 1, is_torn=True)
+    assert down.part().leader_id is None
+    if returns:
+        comes_back(down, 2, 9)
+    else:
+        down.now_ms += WAIT_MS
+        report(down, 0, 2, is_torn=True)
+    assert down.part().leader_id == (2 if returns else 0)
+
+
+def test_one_torn_log_delays_no_election(down):
+    comes_back(down, 0, 2, is_torn=True)
+    comes_back(down, 1, 9)
+    assert down.part().leader_id == 1
 
 
 def test_an_active_replica_is_awaited(down):
