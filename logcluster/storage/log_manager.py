@@ -39,6 +39,7 @@ from logcluster.storage.checkpoints import (
     PartitionCheckpoint,
     PartitionMetadata,
     fitted_name,
+    mark_torn,
     read_checked,
     write_checked,
     write_partition_checkpoints,
@@ -203,6 +204,8 @@ class LogManager:
             if journal.writes:
                 segments = journal.writes.get(_key_of(self._metadata_of(name)), {})
                 replay(self._filesystem, join(self.directory, name), segments)
+            if journal.is_missing:
+                mark_torn(self._filesystem, join(self.directory, name))
             return self._open_log(name, last.context(name), last.checkpoint(name))
 
         # After a clean stop nothing is synced, and threads would only be in one another's way.
@@ -216,8 +219,10 @@ class LogManager:
                 self.quarantined[key] = opened
             if progress is not None and (count % PROGRESS_TOLD_EVERY == 0 or count == len(names)):
                 progress(count, len(names))
-        if journal.writes or journal.skipped_bytes:
-            _log.info("journal_replayed", logs=len(journal.writes), skipped_bytes=journal.skipped_bytes)
+        if journal.is_missing or journal.skipped_bytes:
+            _log.warning("journal_incomplete", is_missing=journal.is_missing, skipped_bytes=journal.skipped_bytes)
+        if journal.writes:
+            _log.info("journal_replayed", logs=len(journal.writes))
         discard_journal(self._filesystem, self.directory)
         note_boot(self._filesystem, self.directory, last.boot_id)
 

@@ -24,6 +24,8 @@ from logcluster.storage.inspection.log_check import CheckedLog, Checkpoints, Fin
 from logcluster.storage.inspection.quorum_copy import is_quorum_store, read_quorum_store
 from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.inspection.segment_walk import base_offset_of
+from logcluster.storage.journal.layout import JOURNAL_DIRECTORY
+from logcluster.storage.journal.replay import StoredJournal
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX
 
 _REMEDIES: Final[Mapping[FindingKind, str]] = {
@@ -34,6 +36,7 @@ _REMEDIES: Final[Mapping[FindingKind, str]] = {
     FindingKind.DERIVED_FILE: "no records are lost; the broker rebuilds this file",
     FindingKind.NODE_FILE: "restore the file from a copy of this directory, or treat the disk as lost",
     FindingKind.METADATA: 'treat the disk as lost (docs/recovery.md, "A voter\'s disk is lost")',
+    FindingKind.JOURNAL: "start all brokers together; this one may lack its last seconds, and fetches them from others",
     FindingKind.TORN_TAIL: "nothing; the write is in progress, or the broker truncates it when it starts",
     FindingKind.QUARANTINED_COPY: "delete this directory once the partition is healthy",
 }
@@ -70,6 +73,7 @@ def _check_path(files: Files, path: Path) -> Iterator[CheckedLog | Finding]:
     elif is_data_directory(files, str(path)):
         for directory in broker_directories(files, str(path)):
             yield from check_node_files(files, directory)
+            yield from _check_journal(files, directory)
             checkpoints = Checkpoints.read(files, directory)
             yield from (check_log(files, one, checkpoints) for one, _ in partition_directories(files, directory))
         yield from _check_metadata(os.path.join(path, QUORUM_DIRECTORY))
@@ -81,6 +85,18 @@ def _check_path(files: Files, path: Path) -> Iterator[CheckedLog | Finding]:
             exit_code=ExitCode.NOT_FOUND,
             hint="pass a node's `data.dir`, a partition directory in it, or a segment",
         )
+
+
+def _check_journal(files: Files, directory: str) -> Iterator[Finding]:
+    try:
+        journal = StoredJournal(files, directory)
+    except OSError:
+        return  # a running broker has renamed a file; any other error is reported for the segments
+    path = os.path.join(directory, JOURNAL_DIRECTORY)
+    if journal.is_missing:
+        yield Finding(FindingKind.JOURNAL, path, "a journal file is missing")
+    elif journal.skipped_bytes and Checkpoints.read(files, directory).has_rebooted:
+        yield Finding(FindingKind.JOURNAL, path, f"{journal.skipped_bytes:,} bytes are torn or damaged")
 
 
 def _check_metadata(store: str) -> Iterator[Finding]:

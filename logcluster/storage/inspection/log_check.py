@@ -44,6 +44,7 @@ class FindingKind(StrEnum):
     """A file that the broker can rebuild from the records."""
     NODE_FILE = "damaged_node_file"
     METADATA = "damaged_metadata"
+    JOURNAL = "damaged_journal"
     TORN_TAIL = "torn_tail"
     """An incomplete write that was never acknowledged as synced."""
     QUARANTINED_COPY = "quarantined_copy"

@@ -2,6 +2,7 @@
 
     journal/<salt>.journal                           entries, from the first byte on
     journal/<topic id>-<partition>-<epoch>.fence     empty; voids the log's entries up to this fence epoch
+    journal-required                                 empty; shows that a missing journal was not discarded
 
     entry: salt 8 | size of the data 4 | fence epoch 8 | topic id 16 | partition 4 | base offset of the segment 8
            | position in the segment 8 | data | CRC-32C of all that 4                             (all big-endian)
@@ -23,6 +24,7 @@ from logcluster.model.limits import KIB
 from logcluster.record.checksum import crc32c
 
 JOURNAL_DIRECTORY: Final = "journal"
+MARKER_FILE: Final = "journal-required"
 JOURNAL_SUFFIX: Final = ".journal"
 SALT_SIZE_BYTES: Final = 8
 DATA_SIZE_BYTES_MAX: Final = 64 * KIB

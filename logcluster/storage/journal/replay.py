@@ -16,7 +16,7 @@ from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.ballast import DELETED_MARK
 from logcluster.storage.filesystem import File, Filesystem, join
-from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, read_entries, read_fences, salt_of
+from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, MARKER_FILE, read_entries, read_fences, salt_of
 from logcluster.storage.segment import Segment
 
 Write = tuple[int, bytes]
@@ -25,6 +25,7 @@ Write = tuple[int, bytes]
 
 class _Readable(Protocol):
     def open(self, path: str) -> File: ...
+    def exists(self, path: str) -> bool: ...
     def is_dir(self, path: str) -> bool: ...
     def list(self, path: str) -> list[str]: ...
 
@@ -41,6 +42,7 @@ class StoredJournal:
     Attributes:
         writes: by log, and by the base offset of the segment.
         skipped_bytes: the invalid bytes before valid entries, from a torn write or from damage.
+        is_missing: one or both of its files were removed.
 
     Raises:
         OSError: the journal cannot be read.
@@ -50,6 +52,8 @@ class StoredJournal:
         self.writes: dict[TopicIdPartition, dict[int, list[Write]]] = {}
         self.skipped_bytes = 0
         self.names = journal_names(filesystem, log_directory)
+        file_count = sum(salt_of(name) is not None for name in self.names)
+        self.is_missing = file_count < 2 and filesystem.exists(join(log_directory, MARKER_FILE))
         self._fences = read_fences(self.names)
         directory = join(log_directory, JOURNAL_DIRECTORY)
         for name in self.names:
@@ -108,6 +112,8 @@ def discard_journal(filesystem: Filesystem, log_directory: str) -> None:
         OSError: the disk failed.
     """
     directory = join(log_directory, JOURNAL_DIRECTORY)
+    if filesystem.exists(marker := join(log_directory, MARKER_FILE)):
+        filesystem.remove(marker)
     if filesystem.exists(directory):
         failpoint("storage.journal.before_discard")
         # Atomically, because an entry must not outlive its fence.

@@ -33,6 +33,7 @@ from logcluster.storage.journal.layout import (
     DATA_SIZE_BYTES_MAX,
     HEADER,
     JOURNAL_DIRECTORY,
+    MARKER_FILE,
     SALT_SIZE_BYTES,
     fence_name,
     file_name,
@@ -140,6 +141,7 @@ class Journal:
         with ExitStack() as on_error:
             self._active, self._other = self._create_file(on_error), self._create_file(on_error)
             filesystem.sync_dir(self.directory)
+            filesystem.open(join(log_directory, MARKER_FILE), create=True).close()
             filesystem.sync_dir(log_directory)
             on_error.pop_all()
 

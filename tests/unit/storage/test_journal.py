@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from logcluster.cli.debug.verification import _check_journal
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.model.errors import CorruptLog, DiskFull, StorageFailure
 from logcluster.record.batch import stamp
@@ -301,6 +302,24 @@ def test_a_sync_that_fails_during_a_recheck_loses_no_entries(node):
     assert log is not None
     assert node.manager.readmit(look, log)
     assert node.read_all() == expected
+
+
+@pytest.mark.parametrize("removed_count", [0, 1, 2])
+def test_a_missing_journal_file_marks_the_logs_as_torn(node, removed_count):
+    cut_power(node)
+    for name in node.disk.list(JOURNAL)[:removed_count]:
+        node.disk.remove(f"{JOURNAL}/{name}")
+    assert len(list(_check_journal(node.disk, "/data"))) == bool(removed_count)
+    start(node)
+    assert (node.key in node.manager.torn.keys) == bool(removed_count)
+
+
+def test_verification_reports_a_damaged_entry(node):
+    cut_power(node)
+    path, entry = entries(node)[0]
+    node.disk.flip_bit(path, 8 * entry.extent[-1])
+    (finding,) = _check_journal(node.disk, "/data")
+    assert finding.kind.is_damage and str(len(entry.extent)) in finding.problem
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
