@@ -71,7 +71,8 @@ class TailCache:
         while self.added_bytes - self.removed_bytes > budget:
             if generations[0]:
                 tail, end_offset = generations[0].popitem()
-                tail.drop_below(end_offset)
+                if tail.evict_below(end_offset):
+                    generations[0][tail] = end_offset
             else:
                 generations.popleft()
         self.trim_at_bytes = min(self.removed_bytes + budget, self._generation_start_bytes + budget // GENERATIONS)
@@ -161,6 +162,12 @@ class LogTail:
     def drop_below(self, offset: int) -> None:
         """Forget entries that end at or below `offset`, because the log has deleted or rewritten their records."""
         self._drop(slice(bisect_right(self._next_offsets, offset)))
+
+    def evict_below(self, offset: int) -> bool:
+        """As `drop_below`, but at most a share of the tail. Returns whether such entries are left."""
+        count, count_max = bisect_right(self._next_offsets, offset), len(self._data) // GENERATIONS + 1
+        self._drop(slice(min(count, count_max)))
+        return count > count_max
 
     def truncate_to(self, offset: int) -> None:
         """Forget entries that reach beyond `offset`, and all of them if the rest does not end there."""
