@@ -23,7 +23,7 @@ CHUNK = 25
 RAFT_CHUNKS = 40
 REPLICATION_CHUNKS = 20
 ABLATION_SEEDS_MAX = 1_000
-FIRST_SEEDS = {"leader-epoch-check": 960, "broker-epoch-in-join": 64, "disk-identity": 263, "epoch-in-reply": 88}
+FIRST_SEEDS = {"leader-epoch-check": 1834, "broker-epoch-in-join": 324, "disk-identity": 263, "epoch-in-reply": 88}
 """Where the search starts for ablations that few seeds reveal."""
 
 HARSH = RaftOptions(
