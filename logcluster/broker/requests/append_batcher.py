@@ -28,6 +28,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, NotEnoughReplicas, OutOfOrderSequenceNumber
 from logcluster.model.limits import KIB
 from logcluster.record.header import BatchHeader, NewBatch
+from logcluster.record.header_filter import HeaderFilter
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.turn_end import TurnEnd
@@ -38,6 +39,9 @@ LATENESS_MS_MAX: Final = 20
 """After its deadline a batch may still wait together with later ones."""
 TOGETHER_SIZE_BYTES_MAX: Final = 256 * KIB
 """Of batches that are written at once; a larger one is written alone."""
+
+Target = tuple[Partition, HeaderFilter | None, bool, Caller]
+"""An authorized partition, the header filter, whether it is compacted, and the caller, which keeps its `id` unique."""
 
 
 class AppendBatcher:
@@ -52,27 +56,30 @@ class AppendBatcher:
         self._ahead_warnings = AheadWarnings(clock)
         self._producers = producers
         self._turn_end = turn_end
-        self._waiting: dict[Partition, list[IncomingBatch]] = {}
+        self.waiting: dict[Partition, list[IncomingBatch]] = {}
+        self.targets: dict[tuple[int, str, int, bytes], Target] = {}
+        """This round's lookups, by `id(caller)`, topic, partition and topic ID. Add only while batches are waiting."""
 
     def creates_log(self, partition: Partition) -> bool:
         """Whether the next batch for a partition is the one that creates the files of its log."""
         log = partition.log
-        return log.log_end_offset == log.log_start_offset and not log.files.is_there and partition not in self._waiting
+        return log.log_end_offset == log.log_start_offset and not log.files.is_there and partition not in self.waiting
 
     def add(self, partition: Partition, batch: IncomingBatch) -> None:
         """Have a validated batch appended and settled with the others of this round."""
-        if not self._waiting:
+        if not self.waiting:
             self._turn_end.add_first(self._append_all)
-        self._waiting.setdefault(partition, []).append(batch)
+        self.waiting.setdefault(partition, []).append(batch)
 
     def append_now(self, partition: Partition, last: IncomingBatch) -> None:
         """Append what waits for a partition, and then another batch."""
-        batches = self._waiting.pop(partition, [])
+        batches = self.waiting.pop(partition, [])
         batches.append(last)
         self._append({partition: batches})
 
     def _append_all(self) -> None:
-        waiting, self._waiting = self._waiting, {}
+        waiting, self.waiting = self.waiting, {}
+        self.targets.clear()
         self._append(waiting)
 
     def _append(self, waiting: dict[Partition, list[IncomingBatch]]) -> None:

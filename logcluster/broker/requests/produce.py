@@ -19,7 +19,7 @@ from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.append_batcher import NEW_LOG_COST, AppendBatcher
+from logcluster.broker.requests.append_batcher import NEW_LOG_COST, AppendBatcher, Target
 from logcluster.broker.requests.batch_checks import BatchChecks, Prepare, producer_of
 from logcluster.broker.requests.batch_keys import watch_keys
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
@@ -156,34 +156,42 @@ class ProduceHandler:
     ) -> None:
         """Append batches in order. A long request passes some of its batches in each turn.
 
-        Consecutive batches of a topic share one authorization, which does not outlast this synchronous call.
+        Consecutive batches of a topic share one authorization, and so do a caller's batches for one partition in
+        one round.
 
         Args:
             restate: returns the protocol's own error for a batch that is refused on arrival.
         """
-        caller = call.caller
+        caller, appends = call.caller, self._appends
         allowed_topic: str | None = None
         header_filter: HeaderFilter | None = None
         for batch in batches:
+            topic = batch.topic
             try:
-                if batch.topic != allowed_topic:
-                    self._access.check(caller, _WRITE_TOPIC, batch.topic)
-                    if self._storage.is_closing:
-                        self._storage.check(batch.topic, has_waited=caller.is_node or is_token(call.transactional_id))
-                    header_filter = self._access.header_filter(caller, batch.topic)
-                    allowed_topic = batch.topic
-                self.take(call, batch, header_filter)
+                key = id(caller), topic, batch.partition, batch.topic_id
+                target = appends.targets.get(key)
+                if target is None and topic != allowed_topic:
+                    self._access.check(caller, _WRITE_TOPIC, topic)
+                    header_filter, allowed_topic = self._access.header_filter(caller, topic), topic
+                if self._storage.is_closing:
+                    self._storage.check(topic, has_waited=caller.is_node or is_token(call.transactional_id))
+                if target is None:
+                    partition = find_partition(self._partitions, batch)
+                    target = partition, header_filter, partition.replica.config.is_compacted, caller
+                self.take(call, batch, target)
+                if appends.waiting:
+                    appends.targets[key] = target
             except LogClusterError as error:
                 call.refuse(batch, error if restate is None else restate(batch, error))
 
-    def take(self, call: ProduceCall, batch: IncomingBatch, header_filter: HeaderFilter | None) -> None:
+    def take(self, call: ProduceCall, batch: IncomingBatch, target: Target) -> None:
         """Add an authorized batch to this round, or queue it until its records are validated."""
-        partition = find_partition(self._partitions, batch)
+        partition, header_filter, is_compacted, _ = target
         replica = partition.require_leader(batch.leader_epoch).replica
         if not call.acks_all and self.may_be_replaced(partition.topic_id_partition):
             raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
         batch.call = call
-        batch.keys = KeyWatch() if replica.config.is_compacted else None
+        batch.keys = KeyWatch() if is_compacted else None
         log = replica.log
         is_new = log.log_end_offset == log.log_start_offset and self._appends.creates_log(partition)
         if batch.records is None:

@@ -100,9 +100,9 @@ async def test_all_of_them_are_appended_before_the_turn_sends_anything() -> None
     assert written == [3]
 
 
-async def test_a_permission_covers_neither_another_topic_nor_a_later_part_of_the_request(monkeypatch) -> None:
-    def check(_access, _caller, _operation, topic):
-        if topic not in allowed:
+async def test_a_permission_covers_no_other_topic_caller_or_round(monkeypatch) -> None:
+    def check(_access, caller, _operation, topic):
+        if topic not in allowed or caller is not NOBODY:
             raise TopicAuthorizationFailed
 
     def append(*topics):
@@ -112,9 +112,13 @@ async def test_a_permission_covers_neither_another_topic_nor_a_later_part_of_the
     broker, allowed, refused = Broker(orders=ASYNC, others=ASYNC), {"orders"}, []
     call = broker.handler.open(NOBODY, lambda one, _: refused.append(one.topic), lambda: None, acks_all=True)
     append("orders", "others", "others", "orders")
+    stranger = NOBODY._replace(principal="stranger")
+    other_call = broker.handler.open(stranger, lambda *_: refused.append("stranger"), lambda: None, acks_all=True)
+    broker.handler.append(other_call, [IncomingBatch("orders", 0, b"", batch(NOW_MS))])
     allowed.clear()
+    await asyncio.sleep(0)
     append("orders")
-    assert refused == ["others", "others", "orders"]
+    assert refused == ["others", "others", "stranger", "orders"]
 
 
 async def test_the_batches_of_a_finished_request_hold_neither_their_data_nor_the_response() -> None:
