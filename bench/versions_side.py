@@ -212,7 +212,8 @@ async def serve_load() -> None:
             bootstrap = request["bootstrap"]
             if bootstrap not in loads:
                 client = await stack.enter_async_context(logcluster.connect(bootstrap))
-                loads[bootstrap] = Load(client, await stack.enter_async_context(client.producer()), stack)
+                producer = client.producer(compression="none")  # the default differs between versions
+                loads[bootstrap] = Load(client, await stack.enter_async_context(producer), stack)
             print(json.dumps(await measure(loads[bootstrap], request)), flush=True)
 
 
