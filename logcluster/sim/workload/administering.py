@@ -3,7 +3,7 @@
 It also changes group settings.
 
 Every call is recorded in the history. An operation that may have been applied counts as applied wherever that relaxes
-the checks. After a topic's deletion is requested, the topic is no longer written or read. After a deletion of records
+the checks. A topic that may have been deleted is no longer written or read. After a deletion of records
 is requested, they need not be found. Topic names are never reused, because the history identifies partitions by name.
 """
 
@@ -143,7 +143,12 @@ class AdministeringActor(Actor):
         if topics:
             topic = self.rng.choice(topics)
             topic.is_deleted = True
-            await change(self._voice, "delete_topic", topic.name, client.admin.delete_topic(topic.name))
+            try:
+                with self._voice.attempt("delete_topic", topic.name) as operation:
+                    await client.admin.delete_topic(topic.name)
+                self._voice.ok(operation, topic.name)
+            except LogClusterError as error:
+                topic.is_deleted = not error.definite
 
     async def _create_partitions(self, client: Client) -> None:
         topic = self._pick()

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from logcluster import Admin
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.check.checker import check
@@ -15,6 +16,7 @@ from logcluster.check.history import Recorder
 from logcluster.check.registry import CheckOptions
 from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.core.replication.producer_state import ProducerStates
+from logcluster.model.errors import BrokerNotAvailable, RequestTimedOut
 from logcluster.record.builder import build_batch
 from logcluster.sim.workload import Workload, WorkloadOptions, hostile
 from logcluster.sim.workload.consuming import ConsumingActor
@@ -259,6 +261,18 @@ def test_a_topic_that_is_deleted_while_it_is_probed_is_no_finding() -> None:
         assert await workload.probe_liveness(timeout_ms=6_000) == []
 
     run(CALM, then=delete)
+
+
+@pytest.mark.parametrize(("error", "is_checked"), [(BrokerNotAvailable, True), (RequestTimedOut, False)])
+def test_a_topic_is_still_checked_if_its_deletion_definitely_failed(monkeypatch, error, is_checked) -> None:
+    async def fail(*_):
+        raise error
+
+    monkeypatch.setattr(Admin, "delete_topic", fail)
+    admin = AdminOptions(name="admin-0", interval_ms=20, actions={"create_topic": 1, "delete_topic": 3}, topics_max=1)
+    workload = run(replace(CALM, admin=admin))
+    assert operations(workload, "delete_topic", "fail" if is_checked else "info")
+    assert workload.ledger.topics["admin-0-topic-1"].is_deleted != is_checked
 
 
 def test_what_hangs_at_the_end_is_in_doubt() -> None:
