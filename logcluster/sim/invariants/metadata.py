@@ -17,7 +17,7 @@ from logcluster.sim.invariants.context import Context, Watch
 from logcluster.sim.invariants.durability import Durability
 from logcluster.sim.invariants.election import Election
 from logcluster.sim.invariants.moves import Moves
-from logcluster.sim.invariants.view import PartitionKey, hosted_partitions
+from logcluster.sim.invariants.view import PartitionKey, hosted_partitions, is_awaiting_deletion
 from logcluster.wire.records import decode_batch
 
 
@@ -247,7 +247,8 @@ class Metadata:
             if partition.leader is None and partition.follower is None:
                 continue
             topic_id = image.topic_ids.get(partition.topic)
-            if topic_id != key.topic_id or key.topic_id in image.deleted_topic_ids:
+            is_deleted = topic_id != key.topic_id or key.topic_id in image.deleted_topic_ids
+            if is_deleted and not is_awaiting_deletion(watch.node, partition):
                 self._context.report(
                     "topic-resurrection",
                     (key, watch.node_id),

@@ -75,6 +75,12 @@ def hosted_partitions(node: Node) -> Mapping[PartitionKey, Partition]:
     return node.replicas.hosted.by_id
 
 
+def is_awaiting_deletion(node: Node, partition: Partition) -> bool:
+    """Whether a replica is hidden from requests for its topic's name, and queued for deletion in a later turn."""
+    by_index = node.replicas.hosted._by_topic.get(partition.topic, {})
+    return ("removed", partition.topic_id) in node.replicas._roles._later and partition not in by_index.values()
+
+
 def raft_state(node: Node) -> ReplicaState | None:
     """The state of the node's voter; None when it has none, or has not started it."""
     raft = node.raft

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import chain
 
 import invariants_support
 import pytest
@@ -188,6 +189,21 @@ def test_a_deleted_topic_that_lives_on() -> None:
         replace_image(scene, scene.leader, deleted_topic_ids={scene.key.topic_id: None})
 
     assert found(act) == ["topic-resurrection"]
+
+
+@pytest.mark.parametrize("is_hidden", [True, False])
+def test_a_busy_broker_may_delete_a_topic_later_if_it_hides_it_at_once(is_hidden) -> None:
+    async def act(scene: Scene) -> None:
+        replicas = scene.node(scene.leader).replicas
+        delete = replicas.hosted.delete_topic
+        replicas.hosted.delete_topic = lambda topic: chain([1_000_000], delete(topic))
+        if not is_hidden:
+            replicas.hosted.hide_topic = lambda _: None
+        await scene.administer(lambda client: client.admin.delete_topic("orders"))
+        await scene.world.sleep_ms(500)
+        assert scene.key not in replicas.hosted.by_id
+
+    assert found(act) == ([] if is_hidden else ["topic-resurrection"])
 
 
 def test_a_topic_that_is_deleted_and_made_again() -> None:
