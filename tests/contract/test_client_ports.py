@@ -29,13 +29,20 @@ from logcluster.model.ids import Endpoint
 from logcluster.model.limits import MIB
 from logcluster.rpc.grpc_carrier import build_grpc_server
 from logcluster.rpc.lane.network import LaneOptions
+from logcluster.rpc.lane.server_connection import ServerConnection
+from logcluster.sim.loopback import LoopbackTransport
 
 WITH_LOGIN = ("kafka", "amqp", "mqtt", "lane")
 
 
 @pytest.fixture(autouse=True)
 def _small_lane_buffers(monkeypatch):
-    monkeypatch.setattr("logcluster.rpc.lane.server_connection.WRITE_BUFFER_SIZE_BYTES", 16_384)
+    # The constant itself cannot be patched in the compiled build.
+    def set_small_limits(transport, high=None, low=None):
+        set_limits(transport, 16_384 if isinstance(transport._protocol, ServerConnection) else high, low)
+
+    set_limits = LoopbackTransport.set_write_buffer_limits
+    monkeypatch.setattr(LoopbackTransport, "set_write_buffer_limits", set_small_limits)
 
 
 def raising(error):
