@@ -88,5 +88,5 @@ def test_a_value_that_would_not_be_read_back_is_refused(registry, annotation, ki
     cls = annotation and make_dataclass("R", [("x", annotation)])
     codec = Avro(cls, schema=schema, registry=registry) if cls else Avro(schema, registry=registry)
     # Some releases of fastavro reject the UUID themselves.
-    with pytest.raises(ValueError, match=r"could not be read|badly formed hexadecimal UUID"):
+    with pytest.raises(ValueError, match=r"could not be read|badly formed hexadecimal UUID|expected uuid"):
         bound(codec).encode(cls(value) if cls else {"x": value})
