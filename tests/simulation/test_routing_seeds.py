@@ -8,6 +8,8 @@ import pytest
 from sizes import sized
 
 from logcluster.sim.ablations.profiles import draw_profile_plan
+from logcluster.sim.faults.kinds import FaultKind
+from logcluster.sim.faults.plan import Fault, Plan
 from logcluster.sim.run import RunOptions, run_seed
 
 DURATION_MS = 3_000
@@ -27,6 +29,14 @@ def test_seeds_pass(seed: int) -> None:
     assert statistics["routing.settle.ack"] > 10
     assert statistics["routing.delay.ok"]
     assert statistics["routing.policy.ok"]
+
+
+@pytest.mark.medium
+@pytest.mark.timeout(300)
+def test_a_delay_is_not_judged_while_a_clock_drifts() -> None:
+    drift = Fault(0, FaultKind.CLOCK_DRIFT, ("all",), {"drift": -0.2}, 2_500)
+    plan = Plan(faults=(drift,), duration_ms=DURATION_MS)
+    assert passes(RunOptions(seed=1, routing=True, plan=plan, duration_ms=DURATION_MS))["routing.delay.ok"]
 
 
 @pytest.mark.long

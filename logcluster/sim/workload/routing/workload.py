@@ -17,7 +17,7 @@ from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, ConnectionDes
 from logcluster.node.routing import Routing
 from logcluster.sim.event_loop import SimulationError
 from logcluster.sim.faults.cluster_view import ClusterView
-from logcluster.sim.faults.kinds import FaultKind
+from logcluster.sim.faults.kinds import FaultGroup, FaultKind
 from logcluster.sim.faults.plan import Plan
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.sim.workload.ledger import Ledger
@@ -61,7 +61,7 @@ class RoutingWorkload:
         self._rng = world.stream("workload/routing")
         kinds = {fault.kind for fault in plan.faults}
         self._has_only_kills = kinds <= KILLS
-        self._has_wrong_clocks = FaultKind.CLOCK_JUMP in kinds or FaultKind.CLOCK_SKEW in kinds
+        self._has_wrong_clocks = plan.affects(FaultGroup.CLOCK)
         self._delayed = DelayedMessages(world, self._book.report, has_true_clocks=not self._has_wrong_clocks)
         self._fenced_ms = dict.fromkeys(world.nodes, -1)
         self._clients: dict[str, asyncio.Task[None]] = {}
