@@ -121,6 +121,23 @@ async def test_a_permission_covers_no_other_topic_caller_or_round(monkeypatch) -
     assert refused == ["others", "others", "stranger", "orders"]
 
 
+async def test_the_permission_of_a_batch_that_waits_for_validation_covers_no_later_round(monkeypatch) -> None:
+    def deny(*_):
+        raise TopicAuthorizationFailed
+
+    async def never(*_):
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(ProduceHandler, "_check", lambda *_: never)
+    handler, refused = Broker(orders=ASYNC).handler, []
+    call = handler.open(NOBODY, lambda _, error: refused.append(type(error)), lambda: None, acks_all=True)
+    handler.append(call, [IncomingBatch("orders", 0, b"", batch(NOW_MS))])
+    await asyncio.sleep(0)
+    monkeypatch.setattr(Access, "check", deny)
+    handler.append(call, [IncomingBatch("orders", 0, b"", batch(NOW_MS))])
+    assert refused == [TopicAuthorizationFailed]
+
+
 async def test_the_batches_of_a_finished_request_hold_neither_their_data_nor_the_response() -> None:
     handler, ended = Broker(orders=ASYNC).handler, asyncio.Event()
     incoming = [IncomingBatch("orders", 0, b"", data) for data in (batch(NOW_MS), b"invalid")]
