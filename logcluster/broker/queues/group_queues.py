@@ -161,11 +161,20 @@ class GroupQueues:
             queue.check()
         stalls = self._stalls.check(self.queues.values(), self._environment.clock.monotonic_ms())
         self.sessions.set_state(self.sessions.state._replace(stalls=stalls))
-        if self._environment.may_be_fenced():
+        self._follow_isolation()
+
+    def _follow_isolation(self) -> None:
+        may_be_fenced = self._environment.may_be_fenced()
+        if may_be_fenced:
             self.sessions.notify_all()  # the workers then ask other brokers whether this one has been replaced
-            for key, queue in list(self.queues.items()):
-                if self._environment.may_be_replaced(key):
-                    queue.abandon()
+        for key, queue in list(self.queues.items()):
+            if not (may_be_fenced and self._environment.may_be_replaced(key)):
+                queue.resume()
+                continue
+            queue.suspend()
+            # Closing fails the calls that wait for the state. The relay claims its deliveries again when it reattaches.
+            if queue.core is None or queue in self.direct_workers:
+                queue.close()
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""
@@ -188,10 +197,14 @@ class GroupQueues:
         return "key" if self.policy.is_ordered else self.sessions.order or "none"
 
     def _close_if_reordered(self) -> None:
-        """Workers that hold records claim them again when the queue has been reloaded."""
-        for queue in list(self.queues.values()):
+        """Close the queues that have another order. Their successors restore the workers' locks."""
+        for key, queue in list(self.queues.items()):
             if queue.order != self.order:
                 probe("queue.order.changed")
+                # Workers list what they hold only to a new leader.
+                for session in self.sessions.by_id.values():
+                    if held := queue.held_ranges(session.session_id):
+                        session.held.setdefault(key, held)
                 queue.close()
 
     # -- partitions ----------------------------------------------------------------------------------------------

@@ -29,6 +29,7 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.feature_levels import PARKING_LEVEL
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.ended_records import Decision
+from logcluster.core.queues.lease_runs import consecutive
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.refusals import refusal_of_decision
 from logcluster.model.errors import (
@@ -130,6 +131,7 @@ class QueuePartitionDriver:
         self._expiry = MessageExpiry(group, replica, environment.clock, credit)
         self.reader = LogReader(replica, environment, self._expiry, self.budget, on_records=self._on_records)
         self._is_touched = False
+        self._is_suspended = False
         self._events = QueueEvents(group, str(replica.topic_partition))
         self._timer = DeadlineTimer()
         leadership.machines.append(self)
@@ -266,12 +268,20 @@ class QueuePartitionDriver:
         self.changed.notify()
         self._on_over(self)
 
-    def abandon(self) -> None:
-        """Another broker has probably taken over, and this one cannot store anything. Nobody must wait for it."""
-        writer = self._writer
-        self.close()
-        if writer is not None:
-            writer.give_up()
+    def suspend(self) -> None:
+        """Deliver nothing, and fail the callers that wait for a write: another broker has probably taken over.
+
+        The workers keep their locks, because the leadership may continue.
+        """
+        self._is_suspended = True
+        if self._writer is not None:
+            self._writer.give_up("the leader is cut off from the other brokers")
+
+    def resume(self) -> None:
+        """End a suspension, if there is one."""
+        if self._is_suspended:
+            self._is_suspended = False
+            self._touch()
 
     def close(self) -> None:
         """Nobody wants it any more; the leadership goes on."""
@@ -324,7 +334,7 @@ class QueuePartitionDriver:
         """The loaded queue.
 
         Raises:
-            NotLeaderOrFollower: this broker does not lead any more.
+            NotLeaderOrFollower: this broker does not lead any more, or the queue is suspended.
             LogClusterError: why it is not loaded in time.
         Cancellation: atomic.
         """
@@ -334,7 +344,7 @@ class QueuePartitionDriver:
                     await asyncio.shield(self._loaded)
             except TimeoutError:
                 raise self.failure or RequestTimedOut("the queue state is still loading") from None
-        if self.is_over or self.core is None:
+        if self.is_over or self.core is None or self._is_suspended:
             raise self._refusal()
         self.reader.follow_log()
         self._allow_for_pause(self.core)  # the caller may expire locks before the timer has run
@@ -403,6 +413,13 @@ class QueuePartitionDriver:
             self._charge(core)
         self._touch()
 
+    def held_ranges(self, session_id: str) -> Sequence[HeldRange]:
+        """The records that a session holds, as `on_session` takes them."""
+        if self.core is None:
+            return self._returned.get(session_id) or ()
+        by_count = self.core.held_deliveries(session_id, self.core.held_offsets(session_id))
+        return [HeldRange(run[0], run[-1], count) for count, held in by_count.items() for run in consecutive(held)]
+
     def release_all(self, session_id: str) -> None:
         """A worker leaves in peace: take back what it holds."""
         if self.core is not None and session_id in self._present:
@@ -452,8 +469,8 @@ class QueuePartitionDriver:
 
     @property
     def is_holding_back(self) -> bool:
-        """Whether ready records must wait for the length limit, the object store or a changed delay."""
-        if self.reader.fifo is not None and self.reader.fifo.is_holding_back:
+        """Whether ready records must wait for the length limit, the object store, a changed delay or `resume`."""
+        if self._is_suspended or (self.reader.fifo is not None and self.reader.fifo.is_holding_back):
             return True
         return self.reader.is_waiting_for_store or (self.limit is not None and self.limit.is_holding_back)
 

@@ -133,9 +133,9 @@ class StateWriter:
         self._notify_all(error.message, except_outlasting=self._is_writing)
         self._release_if_over()
 
-    def give_up(self) -> None:
-        """After `end`, stop waiting for the write in flight."""
-        self._notify_all(self._end_message)
+    def give_up(self, reason: str) -> None:
+        """Tell the waiting callers that their outcome is unknown. Their changes are still written."""
+        self._notify_all(reason)
 
     def _release_if_over(self) -> None:
         """Let go of the state: the traceback of a failed write can keep this object alive in a reference cycle."""

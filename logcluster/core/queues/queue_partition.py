@@ -813,6 +813,10 @@ class QueuePartitionState:
         """Offsets of unfinished records that have been read, ascending."""
         return self._backlog.unfinished(from_offset, count_max, includes_parked=includes_parked)
 
+    def held_offsets(self, session_id: str) -> list[int]:
+        """Offsets of the records that a session holds, ascending."""
+        return self._locks.held_by(session_id)
+
     def held_deliveries(self, session_id: str, offsets: Iterable[int]) -> dict[int, list[int]]:
         """Group offsets by their delivery count. Those that the session does not hold are under 0."""
         return self._locks.by_delivery_count(session_id, offsets)

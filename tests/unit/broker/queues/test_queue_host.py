@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -517,3 +518,15 @@ async def test_a_delayed_record_comes_in_time_though_nothing_else_happens() -> N
         await bench.settle("w1", 0, kind="release", delay_ms=500)
         assert await bench.values(wait_ms=20_000) == [b"a"]
         assert 500 <= bench.clock.monotonic_ms() - began_ms <= 600
+
+
+@in_virtual_time
+async def test_workers_keep_their_records_when_the_order_setting_changes():
+    async with QueueBroker() as bench:
+        bench.produce(b"first", b"second")
+        await bench.join("w1")
+        await bench.join("w2")
+        assert await bench.values("w1", 1) == [b"first"]
+        bench.queues.awake("g").set_policy(replace(bench.policy, is_ordered=True))
+        assert await bench.values("w2", wait_ms=5_000) == [b"second"]
+        assert await bench.settle("w1", 0, kind="renew") == []
