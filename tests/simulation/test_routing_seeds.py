@@ -34,7 +34,7 @@ def test_seeds_pass(seed: int) -> None:
 @pytest.mark.medium
 @pytest.mark.timeout(300)
 def test_a_delay_is_not_judged_while_a_clock_drifts() -> None:
-    drift = Fault(0, FaultKind.CLOCK_DRIFT, ("all",), {"drift": -0.2}, 2_500)
+    drift = Fault(0, FaultKind.CLOCK_DRIFT, ("node:0",), {"drift": -0.2}, 2_900)
     plan = Plan(faults=(drift,), duration_ms=DURATION_MS)
     assert passes(RunOptions(seed=1, routing=True, plan=plan, duration_ms=DURATION_MS))["routing.delay.ok"]
 
