@@ -85,7 +85,7 @@ class LeaseLeader:
         by_offset = {lease.offset: lease for lease in leases}
         try:
             portions, _, _ = await queue.reader.take(list(by_offset))
-            sent, size_bytes = _fill(response.records, portions, by_offset)
+            sent, size_bytes = _fill(response.records, portions, by_offset, core)
             portions.clear()
             reservation.resize(size_bytes)
             if len(sent) < len(leases):
@@ -200,7 +200,7 @@ class LeaseLeader:
         async with queue.reader.reserve(len(visible), RESPONSE_SIZE_BYTES_MAX):
             portions, _ = await queue.reader.look(sorted(visible), RESPONSE_SIZE_BYTES_MAX)
         response = pb.PeekVisibleResponse(offsets=visible)
-        _fill(response.records, portions, visible)
+        _fill(response.records, portions, visible, core)
         return response
 
     async def count(self, request: pb.CountUnfinishedRequest, timeout_ms: int) -> pb.CountUnfinishedResponse:
@@ -281,7 +281,7 @@ async def _keep(queue: QueuePartitionDriver, timeout_ms: int) -> None:
 
 
 def _fill(
-    records: pb.LeasedBatches, portions: Sequence[Portion], leases: Mapping[int, Lease]
+    records: pb.LeasedBatches, portions: Sequence[Portion], leases: Mapping[int, Lease], core: QueuePartitionState
 ) -> tuple[list[Lease], int]:
     """Add as many records to a response as fit, and return their leases and their size."""
     added: list[Lease] = []
@@ -294,6 +294,8 @@ def _fill(
         added += [leases[offset] for offset in portion.offsets]
     records.delivery_counts.extend([lease.delivery_count for lease in added])
     records.first_delivered_ms.extend([lease.first_delivered_ms for lease in added])
+    if any(returned_counts := core.leases.returned_counts(added)):
+        records.returned_counts.extend(returned_counts)
     return added, size_bytes
 
 

@@ -32,6 +32,8 @@ class LeasedRecord(NamedTuple):
     delivery_count: int
     first_delivered_ms: int
     until_ms: int
+    returned_count: int = 0
+    """How many of the deliveries were returned unprocessed."""
 
 
 class StoredOnce(NamedTuple):

@@ -424,12 +424,25 @@ def led_partition(queue: LeasedQueue, partition: int) -> pb.LedPartition:
 def decode_leases(partition: int, leased: pb.LeasedBatches) -> list[LeasedRecord]:
     records = [record for batch in leased.batches for record in decode_joined(batch, check_crc=False)]
     receipts, until_ms, new = leased.receipts or [""] * len(records), leased.until_ms, tuple.__new__
+    returned_counts = leased.returned_counts or [0] * len(records)
     return [
         new(
             LeasedRecord,
-            (partition, one.offset, one.timestamp, one.key, one.value, one.headers, receipt, count, first_ms, until_ms),
+            (
+                partition,
+                one.offset,
+                one.timestamp,
+                one.key,
+                one.value,
+                one.headers,
+                receipt,
+                count,
+                first_ms,
+                until_ms,
+                returned,
+            ),
         )
-        for one, receipt, count, first_ms in zip(
-            records, receipts, leased.delivery_counts, leased.first_delivered_ms, strict=True
+        for one, receipt, count, first_ms, returned in zip(
+            records, receipts, leased.delivery_counts, leased.first_delivered_ms, returned_counts, strict=True
         )
     ]

@@ -208,7 +208,7 @@ def _received(topic: str, record: LeasedRecord) -> ReceivedMessage:
         body,
         attributes,
         record.timestamp_ms if origin is None else origin.timestamp_ms,
-        details.earlier_receive_count + record.delivery_count,
+        details.earlier_receive_count + record.delivery_count - record.returned_count,
         details.first_received_ms or record.first_delivered_ms,
         record.until_ms,
         details.sender or ANONYMOUS,

@@ -81,6 +81,14 @@ class Leases:
     def has_attempt(self, attempt: int) -> bool:
         return attempt in self._attempts
 
+    def returned_counts(self, leases: Iterable[Lease]) -> list[int]:
+        """For each record, how many of its past deliveries were returned unprocessed."""
+        kept = self._kept
+        return [
+            min(kept[offset].returned_count, kept[offset].delivery_count) if offset in kept else 0
+            for offset, _, _ in leases
+        ]
+
     def delayed_count(self, wall_ms: int) -> int:
         """The number of delayed records, including those that also wait for their key."""
         backlog = self._backlog

@@ -394,7 +394,7 @@ async def test_the_share_of_a_cancelled_receive_is_released(scene):
         await asyncio.sleep(0.0001)
     scene.call(scene.other(queue), cancelled.cancel)
     assert [one.body for one in await kept] == [b"b"]
-    assert await scene.bodies(queue, wait_s=5) == ["a"]
+    assert [(one.body, one.receive_count) for one in await scene.receive(queue, wait_s=5)] == [(b"a", 1)]
 
 
 @pytest.mark.parametrize("wait_s", [0, 1])

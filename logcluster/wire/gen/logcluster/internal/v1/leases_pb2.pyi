@@ -64,6 +64,7 @@ class LeasedBatches(_message.Message):
     DELIVERY_COUNTS_FIELD_NUMBER: _builtins.int
     FIRST_DELIVERED_MS_FIELD_NUMBER: _builtins.int
     UNTIL_MS_FIELD_NUMBER: _builtins.int
+    RETURNED_COUNTS_FIELD_NUMBER: _builtins.int
     until_ms: _builtins.int
     """The Unix time at which the leases end."""
     @_builtins.property
@@ -76,6 +77,10 @@ class LeasedBatches(_message.Message):
     def delivery_counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def first_delivered_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def returned_counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """How many of the deliveries were returned unprocessed. Empty if none was, and from release 0.13.0."""
+
     def __init__(
         self,
         *,
@@ -84,10 +89,11 @@ class LeasedBatches(_message.Message):
         delivery_counts: _abc.Iterable[_builtins.int] | None = ...,
         first_delivered_ms: _abc.Iterable[_builtins.int] | None = ...,
         until_ms: _builtins.int = ...,
+        returned_counts: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "delivery_counts", b"delivery_counts", "first_delivered_ms", b"first_delivered_ms", "receipts", b"receipts", "until_ms", b"until_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "delivery_counts", b"delivery_counts", "first_delivered_ms", b"first_delivered_ms", "receipts", b"receipts", "returned_counts", b"returned_counts", "until_ms", b"until_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
