@@ -399,7 +399,8 @@ class QueuePartitionState:
             and backlog.is_unfinished(offset)
             # With plain redelivery, the former leader may not have stored the end of the earlier deliveries.
             and (delivery_count == next_count or (backlog.is_plain and next_count < delivery_count < 2**30))
-            and backlog.is_ready(offset)
+            # The end of a delay is not stored, but the delivery shows that it was over.
+            and (offset in backlog.delayed or backlog.is_ready(offset))
         )
 
     def _ended_deliveries(self, offset: int) -> int:

@@ -1,5 +1,6 @@
 """Sessions that end, and that come back to another leader with what they hold."""
 
+import pytest
 from support.core.queue_bench import Bench
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock
@@ -39,6 +40,29 @@ def test_sessions_get_back_what_they_hold():
     assert bench.acquire() == []
     assert bench.settle("accept", [0, 2]) == []
     assert bench.acquire("t") == [1]
+
+
+@pytest.mark.parametrize("way", ["claim", "renew", "release"])
+@pytest.mark.parametrize("is_retry", [True, False])
+def test_a_delivery_that_followed_a_delay_continues_at_the_next_leader(way, is_retry):
+    bench, count = Bench([1, 1], sessions=("s", "t"), retry_delays_ms=(500,)), 1 + is_retry
+    if is_retry:
+        bench.read()
+        bench.settle("release", bench.acquire())
+    else:
+        bench.queue.add([0, 1], [1, 1], next_offset=2, delays=[(0, bench.wall_ms + 500, 0)], wall_ms=bench.wall_ms)
+        bench.write()
+    bench.wait(1_000)
+    assert bench.acquire() == [0]
+    bench.load("s", "t")
+    if way == "claim":
+        bench.queue.claim("s", 0, 0, count, bench.now_ms)
+    else:
+        assert bench.settle(way, [0], count=count, delay_ms=60_000) == []
+    bench.read()
+    bench.wait(1_000)
+    bench.queue.check()
+    assert bench.acquire("t") == []
 
 
 def test_a_claim_to_another_delivery_is_worth_nothing():
