@@ -239,6 +239,23 @@ def test_records_whose_workers_were_lost_twice_are_leased_alone(is_worker, sizes
         partition.write()
 
 
+@pytest.mark.parametrize("is_worker", [True, False])
+@pytest.mark.parametrize("is_reloaded", [True, False])
+def test_a_late_duplicate_of_a_receive_does_not_shorten_an_extended_lease(is_worker, is_reloaded):
+    partition, attempt = Partition([None], retry_backoff_ms=0), attempt_of("a", is_worker=is_worker)
+    leases = partition.core.lease(1, 1_000, attempt, *partition.times)
+    assert partition.core.leases.change(0, 1, 5_000, *partition.times) == "done"
+    partition.write()
+    assert partition.core.lease(1, 1_000, attempt, *partition.times) == leases
+    assert partition.core.pending_change > partition.core.written_change
+    partition.write()
+    if is_reloaded:
+        partition.load()
+    partition.now_ms += 4_999
+    partition.core.expire(*partition.times)
+    assert partition.core.leases.is_current(0, 1)
+
+
 def test_a_short_lease_writes_no_tracked_record():
     partition = Partition([None] * 10)
     partition.lease(10, 1_000)

@@ -182,7 +182,12 @@ class Leases:
             if (history := self._kept[offset]).lease and wall_ms < history.lease.started_ms + ATTEMPT_MS
         ]
         for history in histories:
-            self._renew(history, duration_ms, now_ms, wall_ms)
+            lock = self._locks.held.get(history.offset)
+            if lock is not None and lock.deadline_ms > now_ms + duration_ms:
+                # A late duplicate must not undo an extension. The write keeps a replaced leader from responding.
+                self._backlog.delivery_states.change(history)
+            else:
+                self._renew(history, duration_ms, now_ms, wall_ms)
         return _describe(histories)
 
     # Changing and ending.
