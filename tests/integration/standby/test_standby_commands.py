@@ -54,6 +54,8 @@ def status():
 
 def catch_up():
     now_ms = time.time() * 1000
+    # A follower that is still starting has not made the cluster a standby yet.
+    wait_for(lambda: CliRunner().invoke(app, ["standby", "status", "--profile", "west"]).exit_code != 3)
     wait_for(lambda: (status()["cut_time_ms"] or 0) > now_ms)
 
 
