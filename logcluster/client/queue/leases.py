@@ -22,7 +22,7 @@ OLD_MS: Final = 60_000
 class Place:
     """One partition, and the records of it that this worker holds."""
 
-    __slots__ = ("broker_id", "leader_epoch", "leases", "partition", "taken_ms", "topic", "topic_id")
+    __slots__ = ("broker_id", "leader_epoch", "leases", "listed_epoch", "partition", "taken_ms", "topic", "topic_id")
 
     def __init__(self, topic: str, topic_id: bytes, partition: int) -> None:
         self.topic = topic
@@ -30,6 +30,8 @@ class Place:
         self.partition = partition
         self.broker_id = -1
         """Whose session knows what is held."""
+        self.listed_epoch = 0
+        """The leader epoch in which it knows that. A broker that is elected again has forgotten it."""
         self.leader_epoch = 0
         """Of the latest leader that has answered."""
         self.leases: dict[int, Lease] = {}

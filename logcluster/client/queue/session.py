@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Protocol
 
 from grpc.aio import AioRpcError
@@ -53,8 +53,8 @@ class Worker(Protocol):
         """How many brokers are asked for records."""
         ...
 
-    def places_at(self, broker_id: int) -> list[Place]:
-        """Every partition that the broker leads, as far as is known."""
+    def places_at(self, broker_id: int) -> dict[Place, int]:
+        """Every partition that the broker leads, as far as is known, with its leader epoch."""
         ...
 
     def opened(self, session: Session) -> None:
@@ -150,8 +150,8 @@ class Session:
             raise RequestTimedOut(f"broker {self.broker_id} closed the session") from None
         finally:
             self._end_stream(before)  # only now, so that the session goes on
-        for place in places:
-            place.broker_id = self.broker_id
+        for place, leader_epoch in places.items():
+            place.broker_id, place.listed_epoch = self.broker_id, leader_epoch
         self.is_open = True
         self.error = None
         self._worker.opened(self)
@@ -171,7 +171,7 @@ class Session:
         if stream is not None:
             stream.cancel()
 
-    def opening(self, places: Sequence[Place] = ()) -> pb.OpenQueueSessionRequest:
+    def opening(self, places: Iterable[Place] = ()) -> pb.OpenQueueSessionRequest:
         """Open the stream, and name what is held of these partitions."""
         request = pb.OpenQueueSessionRequest(
             group=self._options.group,
@@ -271,7 +271,7 @@ class Session:
         place = worker.leases.place(acquired.topic, acquired.topic_id, acquired.partition)
         if acquired.leader_epoch < place.leader_epoch:
             return []  # a leader that was replaced and does not know it; the next one hands them out, too
-        place.leader_epoch = acquired.leader_epoch
+        place.leader_epoch = place.listed_epoch = acquired.leader_epoch
         place.broker_id = self.broker_id
         now_ms = self._clock.monotonic_ms()
         leases = []

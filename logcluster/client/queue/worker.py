@@ -304,20 +304,22 @@ class Worker:
             self.inbox.drop_lost()
             return
         leader = cache.leader(place.topic, place.partition, topic_id=place.topic_id)
-        if place.leases and leader is not None and leader.broker_id not in {None, place.broker_id}:
-            session, _ = self._sessions.get(leader.broker_id or 0, (None, None))
+        if not place.leases or leader is None or leader.broker_id is None:
+            return
+        if leader.broker_id != place.broker_id or leader.leader_epoch > place.listed_epoch:
+            session, _ = self._sessions.get(leader.broker_id, (None, None))
             if session is not None and session.is_open:
                 session.open_anew()
 
-    def places_at(self, broker_id: int) -> list[Place]:
-        """Every partition that the broker leads, as far as is known."""
+    def places_at(self, broker_id: int) -> dict[Place, int]:
+        """Every partition that the broker leads, as far as is known, with its leader epoch."""
         cache = self._context.cache
-        return [
-            self.leases.place(topic, cache.topic_id(topic), partition)
+        return {
+            self.leases.place(topic, cache.topic_id(topic), partition): leader.leader_epoch
             for topic in self._options.topics
             for partition in cache.led_partitions(topic)
             if (leader := cache.leader(topic, partition)) is not None and leader.broker_id == broker_id
-        ]
+        }
 
     def _broker_of(self, place: Place) -> int | None:
         """Whom to tell of a place: its leader, once that knows what is held."""
