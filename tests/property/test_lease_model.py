@@ -256,6 +256,19 @@ def test_a_late_duplicate_of_a_receive_does_not_shorten_an_extended_lease(is_wor
     assert partition.core.leases.is_current(0, 1)
 
 
+def test_a_late_duplicate_of_a_receive_does_not_shorten_a_lease_in_a_transaction():
+    partition, attempt = Partition([None], retry_backoff_ms=0), attempt_of("a", is_worker=True)
+    partition.core.lease(1, 1_000, attempt, *partition.times)
+    assert partition.core.leases.change(0, 1, 5_000, *partition.times) == "done"
+    assert partition.core.transactions.accept_leases([(0, 1)], TRANSACTION)
+    partition.core.lease(1, 1_000, attempt, *partition.times)
+    partition.core.end_transaction(TRANSACTION, "abort", *partition.times)
+    partition.write()
+    partition.now_ms += 4_999
+    partition.core.expire(*partition.times)
+    assert partition.core.leases.is_current(0, 1)
+
+
 def test_a_short_lease_writes_no_tracked_record():
     partition = Partition([None] * 10)
     partition.lease(10, 1_000)

@@ -182,8 +182,10 @@ class Leases:
             if (history := self._kept[offset]).lease and wall_ms < history.lease.started_ms + ATTEMPT_MS
         ]
         for history in histories:
-            lock = self._locks.held.get(history.offset)
-            if lock is not None and lock.deadline_ms > now_ms + duration_ms:
+            assert history.lease is not None
+            lock = self._locks.held.get(history.offset)  # none while a transaction holds the record
+            left_ms = _remaining_ms(history.lease, wall_ms) if lock is None else lock.deadline_ms - now_ms
+            if left_ms > duration_ms:
                 # A late duplicate must not undo an extension. The write keeps a replaced leader from responding.
                 self._backlog.delivery_states.change(history)
             else:
