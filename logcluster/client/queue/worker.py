@@ -266,7 +266,12 @@ class Worker:
     # Brokers.
 
     async def _refresh(self) -> None:
-        """Look for new partitions."""
+        """Look for a first leader, which no session can announce, and then for new partitions."""
+        attempts = 0
+        while not self._sessions:
+            self._metadata.request_refresh()
+            attempts += 1
+            await self._clock.sleep_ms(self._context.policy.delay_ms(attempts, self._context.generator))
         while True:
             await self._clock.sleep_ms(self._context.options.metadata_age_ms_max)
             self._metadata.request_refresh()
