@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.model.errors import PartitionNotAssigned
 from logcluster.sim.workload.messaging.actor import MessagingActor
 from logcluster.sim.workload.messaging.book import EVENTS, READERS, RESULTS, STREAM_PIPELINE, Place, outputs_of
 from logcluster.sim.workload.messaging.client import MessagingClient, Transactor
@@ -65,7 +66,14 @@ class MemberActor(_Subscriber):
                 reached |= {place.partition: place.offset + 1 for place in places}
             else:
                 subscription.redeliver()
-        await subscription.close()
+        try:
+            await subscription.close()
+        except PartitionNotAssigned:
+            # A correct response only if the membership of an earlier stream can have expired.
+            if subscription.stream_count == 1:
+                raise
+            self.ledger.count("messaging.subscription", "closed-uncommitted")
+            return
         self.ledger.count("messaging.subscription", "closed")
         if self.group == READERS:
             for partition, offset in reached.items():

@@ -35,12 +35,14 @@ class Subscription:
     Attributes:
         latest: the latest acknowledgement by topic and partition.
         error: why the last stream has ended.
+        stream_count: how many streams it has opened.
     """
 
     def __init__(self, client: MessagingClient, *topics: str, **options: Any) -> None:
         self.options = pb.SubscribeOptions(topics=topics, subscriber_id=client.new_uuid(), **options)
         self.latest: dict[tuple[str, int], pb.Acknowledgement] = {}
         self.error: LogClusterError | None = None
+        self.stream_count = 0
         self._client = client
         self._buffer: deque[Message] = deque()
         self._current: list[Message] = []
@@ -106,6 +108,7 @@ class Subscription:
     async def _run(self) -> None:
         stub = self._client.stub
         call = stub.Subscribe()
+        self.stream_count += 1
         self._is_recalled, self._silent_ticks = False, 0
         writer = self._client.scope.spawn(self._write(call), name="acknowledge")
         try:
