@@ -117,7 +117,8 @@ class ProducerSnapshots:
     def _remove(self, offsets: list[int]) -> bool:
         for offset in offsets:
             failpoint("storage.producer_snapshot.before_remove")
-            self._filesystem.remove(join(self._directory, _name(offset)))
+            with suppress(FileNotFoundError):
+                self._filesystem.remove(join(self._directory, _name(offset)))
             self._offsets.remove(offset)
         return bool(offsets)
 
