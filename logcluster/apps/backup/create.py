@@ -24,7 +24,7 @@ from logcluster.apps.backup.manifest import (
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.selection import matches, topic_names
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
-from logcluster.apps.backup.state.definitions import HIDDEN, save_definitions
+from logcluster.apps.backup.state.definitions import HIDDEN, LetterExchanges, save_definitions
 from logcluster.apps.backup.stores import Location, open_store
 from logcluster.apps.backup.tiered import TierStore
 from logcluster.apps.backup.topic_copies import LOOKUPS_MAX, TopicCopies
@@ -32,6 +32,7 @@ from logcluster.apps.backup.writing import FileWriter
 from logcluster.client.client import Client
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.errors import BackupDamaged, BackupRefused, BackupStoreFailed, InvalidRequest, LogClusterError
+from logcluster.model.routing.entries import RESOURCE_PREFIXES
 from logcluster.runtime.window import Window, for_each
 
 CUTS_MAX: Final = 4
@@ -189,10 +190,17 @@ class _Backup:
     async def _copy_cut(self, earlier_ids: Sequence[str], copied: list[StoredTopic]) -> tuple[Cut, TopicCopies]:
         self._sections = {}
         selects = (lambda name: not matches(name, self._excluded)) if self._excluded else None
+        exchanges = LetterExchanges(self._client.admin.routing)
+        has_queues = self._selected is None or any(name.startswith(RESOURCE_PREFIXES) for name in self._selected)
         async with take_cut(
-            self._client, self._write_section, topics=self._selected, selects=selects, timeout_ms=self._timeout_ms
+            self._client,
+            self._write_section,
+            topics=self._selected,
+            selects=selects,
+            timeout_ms=self._timeout_ms,
+            before_marks=exchanges.read if has_queues else None,
         ) as cut:
-            await self._save_definitions(cut)
+            await self._save_definitions(cut, exchanges)
             self._context.metadata.add_topics(*(topic.name for topic in cut.topics))
             with suppress(LogClusterError):  # leader epochs that are not known only cost a request each
                 await self._context.metadata.refresh()
@@ -212,7 +220,7 @@ class _Backup:
     async def _write_section(self, name: str, parts: AsyncIterable[bytes]) -> None:
         self._sections[name] = await self._files.write_section(parts)
 
-    async def _save_definitions(self, cut: Cut) -> None:
+    async def _save_definitions(self, cut: Cut, exchanges: LetterExchanges) -> None:
         topic_ids, is_whole_cluster = {topic.name: topic.topic_id for topic in cut.topics}, self._selected is None
         self._definition_counts = await save_definitions(
             self._client.admin.routing,
@@ -220,6 +228,7 @@ class _Backup:
             topic_ids,
             self._warnings,
             is_whole_cluster=is_whole_cluster,
+            letter_exchanges=exchanges,
         )
         if HIDDEN in self._warnings and is_whole_cluster and not self._excluded:
             raise BackupRefused(

@@ -12,7 +12,7 @@ from logcluster.apps.backup.cut import CutTopic, take_cut
 from logcluster.apps.backup.holding import RecordHold
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
-from logcluster.apps.backup.state.definitions import save_definitions
+from logcluster.apps.backup.state.definitions import LetterExchanges, save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.standby.handover import record_handover
@@ -75,7 +75,11 @@ class ClusterSource:
     async def cut(self, write_section: WriteSection) -> SourceCut:
         """Take the cut of a backup. Compaction is postponed only while the state is read."""
         context, warnings = self._context, list[str]()
-        save_amqp = partial(save_definitions, self._client.admin.routing, warnings=warnings, is_whole_cluster=True)
+        routing = self._client.admin.routing
+        exchanges = LetterExchanges(routing)
+        save_amqp = partial(
+            save_definitions, routing, warnings=warnings, is_whole_cluster=True, letter_exchanges=exchanges
+        )
         try:
             async with (
                 Window(count_max=2) as reads,  # they run while the lease ends
@@ -85,6 +89,7 @@ class ClusterSource:
                     selects=self._selects,
                     owner=self._standby_id,
                     timeout_ms=CUT_TIMEOUT_MS,
+                    before_marks=exchanges.read,
                 ) as cut,
             ):
                 topic_ids = {topic.name: topic.topic_id for topic in cut.topics}

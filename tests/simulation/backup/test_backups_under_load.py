@@ -174,7 +174,7 @@ def test_excluded_topics_are_left_out_and_never_replace_a_whole_backup():
 
 
 def test_a_backup_of_the_cluster_fails_without_its_hidden_definitions(monkeypatch):
-    async def definitions(self):
+    async def definitions(self, **_):
         return SimpleNamespace(is_partial=True, virtual_hosts=(), exchanges=(), queues=(), bindings=(), policies=())
 
     async def script(world, client):

@@ -11,6 +11,7 @@ from support.sim.teams import with_teams
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.backup.policy_checks import check_policies
+from logcluster.apps.backup.state.definitions import save_definitions
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.policies import with_policy
 from logcluster.model.errors import BackupRefused, PreconditionFailed, StandbyRefused
@@ -52,6 +53,10 @@ async def check_letters_arrive(side):
     assert await depths(side) == [0, 5]
 
 
+async def queues_of(side):
+    return (await side.admin.routing.definitions()).queues
+
+
 async def backup_of(side):
     await create_backup(side.client, store := MemoryStore())
     return store
@@ -77,6 +82,32 @@ def test_letters_reach_the_exchange_of_a_deleted_policy(way):
         await check_letters_arrive(west)
         found = await west.admin.routing.definitions()
         assert (found.policies, {one.options.dead_letter_exchange for one in found.queues}) == ((), {None})
+
+    standby_pair.play(script)
+
+
+@pytest.mark.parametrize("way", ["whole", "partial", "standby"])
+def test_letters_that_are_owed_at_the_cut_keep_an_exchange_that_is_removed_after_it(way, monkeypatch):
+    async def script(east, west):
+        await fill(east)
+        await owe(east)
+
+        async def save_late(*arguments, **options):
+            if (await east.admin.routing.definitions()).policies:
+                await east.admin.routing.delete_policy(FULL.name)
+                assert await depths(east, 4_000) == [0, 5]
+                assert not any(one.options.dead_letter_exchange == "" for one in await queues_of(east))
+            return await save_definitions(*arguments, **options)
+
+        for module in ("backup.create", "standby.cluster_source"):
+            monkeypatch.setattr(f"logcluster.apps.{module}.save_definitions", save_late)
+        if way == "standby":
+            await west.follow_once(east)
+            await west.promote()
+        else:
+            await restore_backup(west.client, await backup_of(east), topics=TOPICS if way == "partial" else None)
+        assert await depths(west) == [0, 5]
+        assert {one.options.dead_letter_exchange for one in await queues_of(west)} == {None}
 
     standby_pair.play(script)
 

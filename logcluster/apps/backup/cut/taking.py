@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -195,6 +195,7 @@ async def take_cut(
     selects: Callable[[str], bool] | None = None,
     owner: str = "",
     timeout_ms: int = 120_000,
+    before_marks: Callable[[], Awaitable[None]] | None = None,
 ) -> AsyncIterator[Cut]:
     """Take a cut, and store the state that belongs to it. Brokers postpone compaction until `Cut.confirm`.
 
@@ -205,6 +206,7 @@ async def take_cut(
             included.
         owner: a cut ends any unfinished one of the same owner, instead of waiting for it.
         timeout_ms: no new attempt starts after this time.
+        before_marks: called in each attempt, just before its instant.
 
     Raises:
         NotReady: no attempt succeeded in time; the message names the last obstacle.
@@ -219,7 +221,8 @@ async def take_cut(
     try:
         async with TaskScope("backup-lease") as renewals:
             renewals.spawn(lease.run_renewals(), name="renewals")
-            cut = await _attempt_until(lease, renewals, write_section, _Selection(topics, selects, checked), timeout_ms)
+            selection = _Selection(topics, selects, checked)
+            cut = await _attempt_until(lease, renewals, write_section, selection, timeout_ms, before_marks)
             lease.compacted = [
                 pb.CutPartition(topic_id=topic.topic_id, partition=index, end_offset=partition.end_offset)
                 for topic in cut.topics
@@ -233,7 +236,12 @@ async def take_cut(
 
 
 async def _attempt_until(
-    lease: _Lease, renewals: TaskScope, write_section: WriteSection, selection: _Selection, timeout_ms: int
+    lease: _Lease,
+    renewals: TaskScope,
+    write_section: WriteSection,
+    selection: _Selection,
+    timeout_ms: int,
+    before_marks: Callable[[], Awaitable[None]] | None,
 ) -> Cut:
     context = lease.context
     log_at_ms: int | None = context.clock.monotonic_ms() + LOG_AFTER_MS
@@ -246,6 +254,8 @@ async def _attempt_until(
         request = pb.KeepCutRequest(cut_id=lease.cut_id, checks_leaders=True, topics=selection.checked)
         await lease.call_all(broker_ids, "KeepCut", request)
         try:
+            if before_marks is not None:
+                await before_marks()
             return await _export(lease, renewals, await _mark(lease, broker_ids), write_section, selection)
         finally:
             await lease.end_attempt()

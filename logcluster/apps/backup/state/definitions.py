@@ -6,6 +6,7 @@ A queue's messages and progress are its topic and that topic's queue state, whic
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -38,12 +39,14 @@ from logcluster.model.errors import (
     QueueNotFound,
     UnsupportedVersion,
 )
+from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     RESOURCE_PREFIXES,
     Definitions,
     NamedQueue,
     Policy,
+    QueueOptions,
 )
 from logcluster.model.routing.holding import (
     holding_queues,
@@ -66,6 +69,35 @@ _COUNTED: Final = {
 }
 
 
+class LetterExchanges:
+    """The dead-letter exchanges of the queues just before a cut.
+
+    A queue loses the exchange of a removed policy once it owes no letters. The definitions are read after the cut, so
+    they may lack an exchange to which the queue's state at the cut still owes letters.
+    """
+
+    def __init__(self, routing: RoutingAdmin) -> None:
+        self._routing = routing
+        self._options: dict[TopicId | None, QueueOptions] = {}
+
+    async def read(self) -> None:
+        with suppress(UnsupportedVersion):
+            listing = await self._routing.definitions(with_bindings=False)
+            self._options = {queue.topic_id: queue.options for queue in listing.queues}
+
+    def kept_in(self, queue: NamedQueue) -> NamedQueue:
+        """Return the queue with the exchange that it had, if it has none now."""
+        before = self._options.get(queue.topic_id)
+        if before is None or queue.options.dead_letter_exchange is not None:
+            return queue
+        options = replace(
+            queue.options,
+            dead_letter_exchange=before.dead_letter_exchange,
+            dead_letter_routing_key=before.dead_letter_routing_key,
+        )
+        return replace(queue, options=options)
+
+
 async def save_definitions(
     routing: RoutingAdmin,
     write_section: WriteSection,
@@ -73,6 +105,7 @@ async def save_definitions(
     warnings: list[str],
     *,
     is_whole_cluster: bool,
+    letter_exchanges: LetterExchanges,
 ) -> dict[str, int]:
     """Write the definitions that belong to the topics of a cut, if there are any, and return their counts."""
     if not is_whole_cluster and not any(name.startswith(RESOURCE_PREFIXES) for name in topic_ids):
@@ -87,6 +120,7 @@ async def save_definitions(
     topics = {queue.topic for queue in listing.queues if queue.topic_id == topic_ids.get(queue.topic, b"")}
     topics.update(filter(is_holding_topic, topic_ids))
     saved = with_topics(declarable(listing), topics, with_all_exchanges=is_whole_cluster)
+    saved = replace(saved, queues=tuple(map(letter_exchanges.kept_in, saved.queues)))
     warnings += omitted_delays(saved, topics)
     if entries_of(saved) in ([], [DEFAULT_VIRTUAL_HOST]):
         return {}
