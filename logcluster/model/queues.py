@@ -111,7 +111,8 @@ class QueueRecordState:
         traceback: of the failure that ended the record; empty while it is still retried.
         priority: from the record's header; 0 if the queue ignored priorities when it began to track the record.
         lease: set while the record is leased. `delivery_count` does not include that delivery.
-        owed_to: the targets that lack a routed record which others have stored; empty if that is unknown.
+        owed_to: the targets that still lack a routed record; empty if they are unknown.
+        is_partly_routed: another target has stored the record.
         page: if set, this is no record but a page of parked ones; see `core.queues.pages`.
     """
 
@@ -133,6 +134,7 @@ class QueueRecordState:
     priority: int = 0
     lease: LeaseTerm | None = None
     owed_to: tuple[str, ...] = ()
+    is_partly_routed: bool = False
     page: bytes = b""
 
 

@@ -31,6 +31,7 @@ class DeliveryHistory:
         "expires_at_ms",
         "failure_count",
         "first_delivered_ms",
+        "is_partly_routed",
         "key_hash",
         "last_reason",
         "lease",
@@ -64,6 +65,7 @@ class DeliveryHistory:
         self.transaction: TransactionIdentity | None = None
         self.lease: LeaseTerm | None = None
         self.owed_to: tuple[str, ...] = ()
+        self.is_partly_routed = False
 
     @classmethod
     def load(cls, state: QueueRecordState) -> DeliveryHistory:
@@ -107,6 +109,7 @@ class DeliveryHistory:
             priority=self.priority,
             lease=self.lease,
             owed_to=self.owed_to,
+            is_partly_routed=self.is_partly_routed,
         )
 
     def is_refused(self, delivery_count: int) -> bool:

@@ -94,7 +94,7 @@ class EndedRecords:
         self._backlog.withdraw(offset)
         self._archiver.remove(offset)
         history = self._backlog.keep(offset)
-        history.not_before_ms, history.owed_to = 0, ()
+        history.not_before_ms, history.owed_to, history.is_partly_routed = 0, (), False
         return history
 
     def decide(self, offset: int, decision: Decision) -> bool:
@@ -208,24 +208,38 @@ class EndedRecords:
         for offset, targets in addressed:
             if offset in routes.unaddressed and targets:
                 routes.address(offset, targets)
+                self._store_targets(offset, targets)
             elif offset in routes.unaddressed:
                 unwanted.append(offset)
         self.finish_routing(unwanted)
 
     def settle_copies(self, target: str, offsets: Iterable[int], *, is_stored: bool = True) -> None:
-        """A target has stored these records, or no longer exists. Finish those that no other target lacks."""
-        states, routed = self._backlog.delivery_states, []
+        """A target has stored these records, or no longer exists. Finish those that no other target lacks.
+
+        A record that has lost all its targets before any stored it is addressed again.
+        """
+        routes, routed = self.routes, []
         for offset in offsets:
-            remaining = self.routes.settle(offset, target, is_stored=is_stored)
+            remaining = routes.settle(offset, target)
             if remaining is None:
                 continue
-            if not remaining:
+            history = self._backlog.delivery_states.kept[offset]
+            history.is_partly_routed |= is_stored
+            if not remaining and history.is_partly_routed:
                 routed.append(offset)
-            elif len(remaining) <= OWED_COUNT_MAX and sum(map(len, remaining)) <= OWED_LENGTH_MAX:
-                # Otherwise every new leader would send the backlog of a full target to all the others again.
-                states.kept[offset].owed_to = tuple(remaining)
-                states.change(states.kept[offset])
+                continue
+            self._store_targets(offset, remaining)
+            if not remaining:
+                routes.discard(offset)
+                routes.add(offset)
         self.finish_routing(routed)
+
+    def _store_targets(self, offset: int, targets: Sequence[str]) -> None:
+        """Keep a new leader from routing again: the bindings may be gone, and other targets would get duplicates."""
+        if len(targets) <= OWED_COUNT_MAX and sum(map(len, targets)) <= OWED_LENGTH_MAX:
+            states = self._backlog.delivery_states
+            states.kept[offset].owed_to = tuple(targets)
+            states.change(states.kept[offset])
 
     def finish_routing(self, offsets: Iterable[int]) -> None:
         """Finish records that the router has taken, unless an operator or a new policy has decided otherwise since."""

@@ -19,13 +19,12 @@ class Routes:
         backlogs: the records that each target lacks, in the same order. No backlog is empty.
     """
 
-    __slots__ = ("_copy_count", "_owed", "_served", "backlogs", "unaddressed")
+    __slots__ = ("_copy_count", "_owed", "backlogs", "unaddressed")
 
     def __init__(self) -> None:
         self.unaddressed: OrderedDict[int, None] = OrderedDict()
         self.backlogs: dict[str, OrderedDict[int, None]] = {}
         self._owed: dict[int, list[str]] = {}
-        self._served: set[int] = set()
         self._copy_count = 0
 
     def __len__(self) -> int:
@@ -43,11 +42,10 @@ class Routes:
         return bool(self.unaddressed) and self._copy_count < COPIES_MAX
 
     def add(self, offset: int, owed_to: Sequence[str] = ()) -> None:
-        """Add a record. `owed_to` has its remaining targets if a former leader has served the others."""
+        """Add a record. `owed_to` has its remaining targets if a former leader has addressed it."""
         self.unaddressed[offset] = None
         if owed_to:
             self.address(offset, owed_to)
-            self._served.add(offset)
 
     def address(self, offset: int, targets: Sequence[str]) -> None:
         """Put an unaddressed record into the backlogs of its targets, of which there must be at least one."""
@@ -59,29 +57,18 @@ class Routes:
                 self.backlogs[target] = OrderedDict()
             self.backlogs[target][offset] = None
 
-    def settle(self, offset: int, target: str, *, is_stored: bool) -> Sequence[str] | None:
-        """A target has stored its copy, or no longer exists. Return the remaining targets; None if nothing changes.
-
-        A record that has lost all its targets before any stored it is addressed again, and also returns None.
-        """
+    def settle(self, offset: int, target: str) -> Sequence[str] | None:
+        """A target no longer needs its copy. Return the remaining targets, or None if it was owed none."""
         if offset not in self.backlogs.get(target, ()):
             return None
         self._leave(offset, target)
         remaining = self._owed[offset]
         remaining.remove(target)
-        if is_stored:
-            self._served.add(offset)
-        if offset in self._served:
-            return remaining
-        if not remaining:
-            del self._owed[offset]
-            self.unaddressed[offset] = None
-        return None
+        return remaining
 
     def discard(self, offset: int) -> None:
         """Forget a record, if it is here."""
         self.unaddressed.pop(offset, None)
-        self._served.discard(offset)
         for target in self._owed.pop(offset, ()):
             self._leave(offset, target)
 

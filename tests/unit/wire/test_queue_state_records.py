@@ -58,6 +58,7 @@ HISTORY = QueueRecordState(
     priority=9,
     lease=LeaseTerm(1_700_000_000_000, 1_700_043_200_000, 43_200_000, -(2**63)),
     owed_to=("audit", "überlauf"),
+    is_partly_routed=True,
     page=b"rows",
 )
 RECORDS: list[QueueRecord] = [

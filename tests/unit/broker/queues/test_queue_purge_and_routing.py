@@ -32,6 +32,7 @@ class Router:
 
     def __init__(self, bench, targets=("first",)):
         self.targets = list(targets)
+        self.unbound = set()
         self.letters = []
         self.others = []
         self.repeats = []
@@ -42,7 +43,8 @@ class Router:
         bench.queues.route_with(self)
 
     async def address(self, topic_id, letters):
-        return [(message, list(self.targets)) for message in await self.remake(topic_id, letters)]
+        targets = [target for target in self.targets if target not in self.unbound]
+        return [(message, targets) for message in await self.remake(topic_id, letters)]
 
     async def remake(self, topic_id, letters):
         assert topic_id == TOPIC_ID
@@ -356,9 +358,32 @@ async def test_a_new_leader_sends_a_letter_only_to_the_targets_that_lack_it():
         assert (len(router.letters), router.others, queue.core.describe().depth) == (2, [b"a", b"b"], 0)
 
 
+@pytest.mark.parametrize("is_silent", [False, True])
+@in_virtual_time
+async def test_a_new_leader_sends_a_letter_to_its_target_even_if_that_is_no_longer_bound(is_silent):
+    async with QueueBroker(**ROUTE) as bench:
+        router = Router(bench)
+        router.failure = QueueFull()
+        router.gate.clear() if is_silent else None
+        bench.produce(b"a", b"b")
+        await overflow(bench, 1)
+        await bench.pass_time(100)
+        await overflow(bench, 1)  # waits behind the first, and is never sent
+        await bench.pass_time(1_000)
+        bench.lead()
+        router = Router(bench)
+        router.unbound = {"first"}
+        await load(bench)
+        await bench.pass_time(100)
+        assert [value for value, _ in router.letters] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("is_new_leader", [False, True])
 @pytest.mark.parametrize(("before", "after"), [(["first"], ["new"]), (["first", "healthy"], ["healthy"])])
 @in_virtual_time
-async def test_the_letters_of_a_deleted_target_are_addressed_again_unless_another_has_them(before, after):
+async def test_the_letters_of_a_deleted_target_are_addressed_again_unless_another_has_them(
+    before, after, is_new_leader
+):
     async with QueueBroker(**ROUTE) as bench:
         router = Router(bench, before)
         router.failure = QueueFull()
@@ -366,6 +391,9 @@ async def test_the_letters_of_a_deleted_target_are_addressed_again_unless_anothe
         await overflow(bench, 2)
         await bench.pass_time(1_000)
         router.targets = after
+        if is_new_leader:
+            bench.lead()
+            await load(bench)
         await bench.pass_time(routing.PAUSE_MS_MAX)
         assert (router.others, (await load(bench)).core.describe().depth) == ([b"a", b"b"], 0)
 

@@ -494,6 +494,7 @@ class QueueRecordValue(_message.Message):
     PRIORITY_FIELD_NUMBER: _builtins.int
     LEASE_FIELD_NUMBER: _builtins.int
     OWED_TO_FIELD_NUMBER: _builtins.int
+    IS_PARTLY_ROUTED_FIELD_NUMBER: _builtins.int
     PAGE_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
     delivery_count: _builtins.int
@@ -522,6 +523,8 @@ class QueueRecordValue(_message.Message):
     """The traceback of the failure that ended the record. Release 0.2.0 ignores this field."""
     priority: _builtins.int
     """The priority in the record's header. Release 0.2.0 ignores this field."""
+    is_partly_routed: _builtins.bool
+    """Whether a queue that is not in `owed_to` has stored the record. Release 0.13.0 ignores this field."""
     page: _builtins.bytes
     """A page of parked records, as core/queues/pages.py encodes it. `offset` is then 2^62 plus the
     page's number. Requires feature level 4.
@@ -536,9 +539,7 @@ class QueueRecordValue(_message.Message):
 
     @_builtins.property
     def owed_to(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The queues that lack a routed record which others have stored. Release 0.13.0 ignores this field, and routes the
-        record to all of them again.
-        """
+        """The queues that still lack a routed record. Release 0.13.0 ignores this field, and routes the record again."""
 
     def __init__(
         self,
@@ -562,11 +563,12 @@ class QueueRecordValue(_message.Message):
         priority: _builtins.int = ...,
         lease: Global___LeaseValue | None = ...,
         owed_to: _abc.Iterable[_builtins.str] | None = ...,
+        is_partly_routed: _builtins.bool = ...,
         page: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "key_hash", b"key_hash", "last_reason", b"last_reason", "lease", b"lease", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "owed_to", b"owed_to", "page", b"page", "priority", b"priority", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "traceback", b"traceback", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "is_partly_routed", b"is_partly_routed", "key_hash", b"key_hash", "last_reason", b"last_reason", "lease", b"lease", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "owed_to", b"owed_to", "page", b"page", "priority", b"priority", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "traceback", b"traceback", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
