@@ -24,7 +24,7 @@ from logcluster.apps.backup.manifest import (
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.selection import matches, topic_names
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
-from logcluster.apps.backup.state.definitions import HIDDEN, LetterExchanges, save_definitions
+from logcluster.apps.backup.state.definitions import HIDDEN, DeadLetterExchanges, save_definitions
 from logcluster.apps.backup.stores import Location, open_store
 from logcluster.apps.backup.tiered import TierStore
 from logcluster.apps.backup.topic_copies import LOOKUPS_MAX, TopicCopies
@@ -190,7 +190,7 @@ class _Backup:
     async def _copy_cut(self, earlier_ids: Sequence[str], copied: list[StoredTopic]) -> tuple[Cut, TopicCopies]:
         self._sections = {}
         selects = (lambda name: not matches(name, self._excluded)) if self._excluded else None
-        exchanges = LetterExchanges(self._client.admin.routing)
+        exchanges = DeadLetterExchanges(self._client.admin.routing)
         has_queues = self._selected is None or any(name.startswith(RESOURCE_PREFIXES) for name in self._selected)
         async with take_cut(
             self._client,
@@ -220,7 +220,7 @@ class _Backup:
     async def _write_section(self, name: str, parts: AsyncIterable[bytes]) -> None:
         self._sections[name] = await self._files.write_section(parts)
 
-    async def _save_definitions(self, cut: Cut, exchanges: LetterExchanges) -> None:
+    async def _save_definitions(self, cut: Cut, exchanges: DeadLetterExchanges) -> None:
         topic_ids, is_whole_cluster = {topic.name: topic.topic_id for topic in cut.topics}, self._selected is None
         self._definition_counts = await save_definitions(
             self._client.admin.routing,

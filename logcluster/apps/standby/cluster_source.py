@@ -12,7 +12,7 @@ from logcluster.apps.backup.cut import CutTopic, take_cut
 from logcluster.apps.backup.holding import RecordHold
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
-from logcluster.apps.backup.state.definitions import LetterExchanges, save_definitions
+from logcluster.apps.backup.state.definitions import DeadLetterExchanges, save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.standby.handover import record_handover
@@ -76,7 +76,7 @@ class ClusterSource:
         """Take the cut of a backup. Compaction is postponed only while the state is read."""
         context, warnings = self._context, list[str]()
         routing = self._client.admin.routing
-        exchanges = LetterExchanges(routing)
+        exchanges = DeadLetterExchanges(routing)
         save_amqp = partial(
             save_definitions, routing, warnings=warnings, is_whole_cluster=True, letter_exchanges=exchanges
         )

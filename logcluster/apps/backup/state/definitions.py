@@ -69,7 +69,7 @@ _COUNTED: Final = {
 }
 
 
-class LetterExchanges:
+class DeadLetterExchanges:
     """The dead-letter exchanges of the queues just before a cut.
 
     A queue loses the exchange of a removed policy once it owes no letters. The definitions are read after the cut, so
@@ -105,7 +105,7 @@ async def save_definitions(
     warnings: list[str],
     *,
     is_whole_cluster: bool,
-    letter_exchanges: LetterExchanges,
+    letter_exchanges: DeadLetterExchanges,
 ) -> dict[str, int]:
     """Write the definitions that belong to the topics of a cut, if there are any, and return their counts."""
     if not is_whole_cluster and not any(name.startswith(RESOURCE_PREFIXES) for name in topic_ids):
