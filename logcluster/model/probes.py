@@ -425,7 +425,7 @@ PROBES: Final[Mapping[str, str]] = {
     "queue.answer.full": "a worker acquired more records than fit into the response",
     "queue.answer.part_failed": "records that a worker acquired could not be read",
     "queue.dead_letters.record_gone": "a record was deleted before it became a dead letter",
-    "queue.dead_letters.sent_elsewhere": "dead letters were resent because their topic was deleted or lost records",
+    "queue.dead_letters.sent_elsewhere": "a batch was given up because its topic was deleted or lost records",
     "queue.dead_letters.too_large": "a record was too large for the dead-letter topic",
     "queue.dead_letters.topic_made": "a dead-letter topic was created for a group's first dead letter",
     "queue.dead_letters.wait": "dead letters could not be written, and waited",

@@ -238,6 +238,8 @@ class QueuePolicy:
         priority_max: the highest priority that is distinguished; 0 ignores priorities.
         is_ordered: records are ordered by key, whatever the workers ask for.
         default_priority: of a record that has none. It is not a setting, because the stored progress depends on it.
+        returns_failed: a record that has reached a failure limit returns to the queue instead of becoming a dead
+            letter. It is not a setting: it holds for an SQS or MNS queue that has no dead-letter queue.
     """
 
     failure_count_limit: int = 16
@@ -258,3 +260,4 @@ class QueuePolicy:
     priority_max: int = 0
     is_ordered: bool = False
     default_priority: int = 0
+    returns_failed: bool = False

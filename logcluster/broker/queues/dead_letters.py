@@ -276,7 +276,9 @@ class DeadLetterCopier:
             # Each partition of the dead letters counts on its own.
             last = _batch(target, await self._topics.ids.take())
         offsets = tuple(filter(self._core.letters.is_waiting, offsets))
-        if offsets and self._may_go_on():
+        # After a change of the policy, records may have ended that were never meant for this target.
+        is_current = target.topic == dead_letter_topic(self._queue.group, self._core.policy)
+        if offsets and is_current and self._may_go_on():
             self._core.letters.begin(replace(last, offsets=offsets))
             self._on_change()
 
@@ -310,7 +312,9 @@ class DeadLetterCopier:
                 raise
             # The topic is gone, or has lost what came before: the batch is certainly not there, and never will be.
             probe("queue.dead_letters.sent_elsewhere")
-            await self._send_elsewhere(batch)
+            if self._may_go_on():
+                self._core.ended.cancel_batch()
+                self._on_change()
             return
         failpoint("queue.dead_letters.sent")
         if not self._may_go_on():
@@ -319,14 +323,6 @@ class DeadLetterCopier:
         self._on_change()
         await self._keep()
         failpoint("queue.dead_letters.finished")
-
-    async def _send_elsewhere(self, batch: DeadLetterBatch) -> None:
-        name = dead_letter_topic(self._queue.group, self._core.policy)
-        target = await self._topics.find(name, self._queue.partition, self._queue.group)
-        new = _batch(target, await self._topics.ids.take())
-        if self._may_go_on():
-            self._core.letters.begin(replace(new, offsets=batch.offsets))
-            self._on_change()
 
     async def _letters(self, states: Sequence[QueueRecordState], target: str) -> list[Record]:
         """As many letters as there are states: one whose record is deleted meanwhile has its history alone."""

@@ -94,7 +94,11 @@ def _protocol_of(topic: str) -> str:
 def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:
     """Return a group's queue policy. In a cloud queue, a record without a priority ranks with the default of MNS."""
     policy = queue_policy(image.group_config(group))
-    return replace(policy, default_priority=mirrored(PRIORITY_DEFAULT)) if group.startswith(TOPIC_PREFIX) else policy
+    if not group.startswith(TOPIC_PREFIX):
+        return policy
+    # The clients of a cloud queue cannot read the default dead-letter topic.
+    returns_failed = not policy.dead_letter_topic and is_cloud_queue(image, group)
+    return replace(policy, default_priority=mirrored(PRIORITY_DEFAULT), returns_failed=returns_failed)
 
 
 def refuse_named_queue(

@@ -116,12 +116,12 @@ class Archiver:
             self._waiting.add(self.postponed.pop())
 
     def begin(self, batch: DeadLetterBatch) -> None:
-        """Copy these next, or those of the batch to another place.
+        """Copy these next.
 
         Raises:
             InvariantViolation: others are being copied, or these have not ended.
         """
-        if self.copied and self.copied != batch.offsets:
+        if self.copied:
             raise InvariantViolation(
                 "only one batch of dead letters may be copied at a time", dead_letters=self.dead_letters
             )
@@ -131,6 +131,12 @@ class Archiver:
         self._copied = frozenset(batch.offsets)
         for offset in batch.offsets:
             self._waiting.discard(offset)
+        self.is_changed = True
+
+    def cancel(self) -> None:
+        """Forget the batch and its producer. The caller decides anew what becomes of its records."""
+        self.dead_letters = None
+        self._copied = frozenset()
         self.is_changed = True
 
     def finish(self) -> Sequence[int]:

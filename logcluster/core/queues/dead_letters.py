@@ -68,10 +68,7 @@ class DeadLetters:
         return self._backlog.delivery_states.states(self._archiver.copied)
 
     def begin(self, batch: DeadLetterBatch) -> None:
-        """Set the batch of dead letters.
-
-        A batch in progress may be redirected to another target, but only as a whole.
-        """
+        """Set the batch of dead letters."""
         self._archiver.begin(batch)
 
     def finish(self) -> None:

@@ -48,6 +48,9 @@ class EndedRecords:
         self._idleness = idleness
         self._counts = counts
         self.has_abandoned = False
+        kept = backlog.delivery_states.kept
+        if any(offset in kept and kept[offset].end_reason is None for offset in archiver.copied):
+            archiver.cancel()  # a former leader did so, and stored only the first parts of that change
         self.set_policy(policy)
         self.maybe_routed = set(archiver.routing)
 
@@ -62,6 +65,12 @@ class EndedRecords:
             elif history.offset not in archiver.routing or action_after(policy, history.end_reason) != "route":
                 archiver.remove(history.offset)
                 self._dispose(history)
+        self._backlog.resume_plain()
+
+    def cancel_batch(self) -> None:
+        """Give up a batch of dead letters that cannot arrive, and apply the current policy to its records."""
+        self._archiver.cancel()
+        self.set_policy(self._policy)
 
     def end(self, history: DeliveryHistory, reason: EndReason) -> None:
         """Stop delivering an unfinished record. The caller must already have withdrawn it from the backlog."""
@@ -72,10 +81,18 @@ class EndedRecords:
     def _dispose(self, history: DeliveryHistory) -> None:
         assert history.end_reason is not None
         action = action_after(self._policy, history.end_reason)
-        if action == "drop":
+        if history.end_reason == "failed" and self._policy.returns_failed:
+            self._put_back(history)
+            self._backlog.set_expiries([(history.offset, history.expires_at_ms)])  # it may have passed meanwhile
+        elif action == "drop":
             self._drop(history.offset)
         else:
             self._archiver.add(history.offset, action, history.owed_to)
+
+    def _put_back(self, history: DeliveryHistory) -> None:
+        history.end_reason = None
+        self._backlog.delivery_states.set_traceback(history, "")
+        self._backlog.rest(history)
 
     def _drop(self, offset: int) -> None:
         self._backlog.finish((offset,))
@@ -112,21 +129,19 @@ class EndedRecords:
         elif decision == "dead-letter":
             self.end(history, "operator")
         else:
-            history.end_reason = None
-            backlog.delivery_states.set_traceback(history, "")
-            backlog.rest(history)
+            self._put_back(history)
         return True
 
     def drop_deleted(self, offsets: Iterable[int]) -> list[int]:
-        """Finish records that the log has lost; returns those that a worker or a transaction still has."""
+        """Finish records that the log has lost; returns those that are still in use."""
         backlog, archiver = self._backlog, self._archiver
         left: list[int] = []
         dropped: list[int] = []
         for offset in offsets:
             backlog.reach(offset, is_ending=True)
-            if not backlog.is_unfinished(offset) or offset in archiver.archiving:
-                continue  # the copier reports lost dead letters
-            if self.is_in_use(offset):
+            if not backlog.is_unfinished(offset):
+                continue
+            if self.is_in_use(offset):  # the copier reports a lost dead letter, unless that returns to the queue first
                 left.append(offset)
                 continue
             if offset in archiver.blocked:

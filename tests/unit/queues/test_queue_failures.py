@@ -1,5 +1,7 @@
 """What becomes of records that fail: when they come again, and how they end."""
 
+from dataclasses import replace
+
 import pytest
 from support.core.queue_batches import batch
 from support.core.queue_bench import Bench
@@ -218,6 +220,52 @@ def test_the_next_leader_sends_the_same_batch_to_the_dead_letters():
     assert bench.queue.letters.batch == batch((), 1)
     assert bench.stored.records == ()
     assert bench.settle("reject", [0, 1, 2]) == []
+
+
+def failed_batch():
+    """A stored batch of two failed records, and a policy that would have returned them."""
+    bench = Bench([None] * 2, failure_count_limit=1, redelivery="plain")
+    bench.read()
+    bench.acquire()
+    bench.settle("release", [0, 1])
+    bench.queue.letters.begin(batch((0, 1)))
+    bench.write()
+    bench.policy = bench.queue.policy = QueuePolicy(redelivery="plain", returns_failed=True)
+    assert bench.queue.ready_count == 0
+    return bench
+
+
+def test_the_records_of_a_cancelled_batch_return_at_once():
+    bench = failed_batch()
+    bench.queue.ended.cancel_batch()
+    assert bench.queue.ready_count == 2
+    bench.write()
+    assert bench.stored.progress.dead_letters is None
+    assert [state.end_reason for state in bench.stored.records] == [None, None]
+
+
+def test_the_records_of_a_cancelled_batch_wait_for_another_if_the_policy_has_a_target():
+    bench = failed_batch()
+    bench.queue.policy = QueuePolicy(redelivery="plain")
+    bench.queue.ended.cancel_batch()
+    assert [state.offset for state in bench.queue.letters.waiting(10)] == [0, 1]
+    assert bench.queue.pending_change > bench.queue.written_change
+
+
+def test_the_next_leader_completes_a_cancellation_that_was_stored_in_part():
+    bench = failed_batch()
+    first, second = bench.stored.records
+    bench.stored = replace(bench.stored, records=(replace(first, end_reason=None), second))
+    bench.load("s")
+    assert (bench.queue.letters.batch, bench.queue.ready_count) == (None, 2)
+
+
+def test_a_rejected_record_does_not_return_with_the_failed_ones():
+    bench = Bench([None], returns_failed=True)
+    bench.read()
+    bench.acquire()
+    bench.settle("reject", [0])
+    assert bench.state(0) == "archiving"
 
 
 def test_what_has_not_ended_is_not_copied():
