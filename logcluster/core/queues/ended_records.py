@@ -17,9 +17,10 @@ from logcluster.core.queues.routes import Routes
 from logcluster.model.queues import EndReason, QueuePolicy
 
 Decision = Literal["retry", "dead-letter", "drop"]
-OWED_COUNT_MAX: Final = 32
-OWED_LENGTH_MAX: Final = 600
-"""A record's remaining targets are stored only if they are this few, with this many characters in all."""
+TARGETS_STORED_MAX: Final = 1_000
+"""The targets of a record are stored if they are this few, so that its state fits into one write."""
+TARGETS_UPDATED_MAX: Final = 32
+"""They are stored again only when this few remain. An outdated list merely causes duplicates."""
 
 
 class EndedRecords:
@@ -223,7 +224,7 @@ class EndedRecords:
         for offset, targets in addressed:
             if offset in routes.unaddressed and targets:
                 routes.address(offset, targets)
-                self._store_targets(offset, targets)
+                self._store_targets(offset, targets, TARGETS_STORED_MAX)
             elif offset in routes.unaddressed:
                 unwanted.append(offset)
         self.finish_routing(unwanted)
@@ -243,15 +244,15 @@ class EndedRecords:
             if not remaining and history.is_partly_routed:
                 routed.append(offset)
                 continue
-            self._store_targets(offset, remaining)
+            self._store_targets(offset, remaining, TARGETS_UPDATED_MAX)
             if not remaining:
                 routes.discard(offset)
                 routes.add(offset)
         self.finish_routing(routed)
 
-    def _store_targets(self, offset: int, targets: Sequence[str]) -> None:
+    def _store_targets(self, offset: int, targets: Sequence[str], count_max: int) -> None:
         """Keep a new leader from routing again: the bindings may be gone, and other targets would get duplicates."""
-        if len(targets) <= OWED_COUNT_MAX and sum(map(len, targets)) <= OWED_LENGTH_MAX:
+        if len(targets) <= count_max:
             states = self._backlog.delivery_states
             states.kept[offset].owed_to = tuple(targets)
             states.change(states.kept[offset])

@@ -15,7 +15,7 @@ from logcluster.broker.queues.expiry import GRACE_MS
 from logcluster.broker.queues.group_queues import CHECK_INTERVAL_MS, IDLE_MS
 from logcluster.core.metadata.config_keys import DAY_MS, INT64_MAX
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.core.queues import queue_partition, routes
+from logcluster.core.queues import ended_records, queue_partition, routes
 from logcluster.model.errors import LeaderNotAvailable, LogClusterError, QueueFull, RequestTimedOut
 from logcluster.model.routing.messages import REPEAT
 from logcluster.record.batch import iterate_headers
@@ -376,6 +376,22 @@ async def test_a_new_leader_sends_a_letter_to_its_target_even_if_that_is_no_long
         await load(bench)
         await bench.pass_time(100)
         assert [value for value, _ in router.letters] == [b"a", b"b"]
+
+
+@in_virtual_time
+async def test_a_new_leader_knows_the_unbound_targets_of_a_wide_fan_out():
+    names = [f"{number:0255}" for number in range(ended_records.TARGETS_STORED_MAX)]
+    async with QueueBroker(**ROUTE) as bench:
+        Router(bench, names).forward = lambda *_: asyncio.Event().wait()
+        bench.produce(b"a")
+        await overflow(bench, 1)
+        await bench.pass_time(100)
+        bench.lead()
+        router = Router(bench, names)
+        router.unbound = set(names)
+        await load(bench)
+        await bench.pass_time(100)
+        assert router.others == [b"a"] * len(names)
 
 
 @pytest.mark.parametrize("is_new_leader", [False, True])
