@@ -7,6 +7,7 @@ from support.sim import standby_pair
 from support.sim.backup_scene import MemoryStore
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.model.errors import BackupRefused, StandbyRefused
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
 
 QUEUES = [NamedQueue(name="jobs"), NamedQueue(name="dead")]
@@ -45,24 +46,94 @@ async def promote(east, west):
     return west
 
 
+async def owe(side, *, middle=None):
+    """Leave one letter in `dead`, and four waiting for it. They pass through the queue `middle`, if there is one."""
+    routing = side.admin.routing
+    await routing.declare_exchange(Exchange(name="letters", type="fanout"))
+    for queue in QUEUES:
+        await routing.declare_queue(queue)
+    await routing.bind(BINDING)
+    for _ in range(5):
+        await routing.publish("", "jobs", b"x")
+    await routing.set_policy(FULL)
+    through = {"max-length": 0, "dead-letter-exchange": "", "dead-letter-routing-key": middle}
+    await routing.set_policy(MOVE if middle is None else replace(MOVE, definition=through))
+    assert await depths(side, 1_000) == [0, 1]
+
+
+async def check_letters_arrive(side):
+    assert await depths(side, 2_000) == [0, 1]
+    await side.admin.routing.delete_policy(FULL.name)
+    assert await depths(side, 6_000) == [0, 5]
+
+
 @pytest.mark.parametrize("take_over", [restart, restore, promote])
 @pytest.mark.parametrize("change", CHANGES)
 def test_owed_letters_outlast_their_route(change, take_over):
     async def script(east, west):
-        routing = east.admin.routing
-        await routing.declare_exchange(Exchange(name="letters", type="fanout"))
-        for queue in QUEUES:
-            await routing.declare_queue(queue)
-        await routing.bind(BINDING)
-        for _ in range(5):
-            await routing.publish("", "jobs", b"x")
-        for policy in (FULL, MOVE):
-            await routing.set_policy(policy)
-        assert await depths(east, 1_000) == [0, 1]
+        await owe(east)
+        await CHANGES[change](east.admin.routing)
+        await check_letters_arrive(await take_over(east, west))
+
+    standby_pair.play(script)
+
+
+def test_a_restore_without_the_unbound_target_is_refused():
+    async def script(east, west):
+        await owe(east)
+        await east.admin.routing.unbind(BINDING)
+        await create_backup(east.client, store := MemoryStore())
+        with pytest.raises(BackupRefused, match=r"nothing was restored.*owes dead letters to amqp\.dead") as refusal:
+            await restore_backup(west.client, store, topics=["amqp.jobs"])
+        assert "--topic amqp.dead" in refusal.value.hint
+        await restore_backup(west.client, store, topics=["amqp.jobs", "amqp.dead"])
+        await check_letters_arrive(west)
+
+    standby_pair.play(script)
+
+
+def test_a_restore_warns_of_an_unbound_target_that_the_backup_lacks():
+    async def script(east, west):
+        await owe(east)
+        await east.admin.routing.unbind(BINDING)
+        await create_backup(east.client, store := MemoryStore(), topics=["amqp.jobs"])
+        plan = await restore_backup(west.client, store, topics=["amqp.jobs"], dry_run=True)
+        assert "owes dead letters to amqp.dead" in str(plan.warnings)
+        await west.admin.routing.declare_queue(QUEUES[1])
+        assert "owes" not in str((await restore_backup(west.client, store, topics=["amqp.jobs"])).warnings)
+        assert await depths(west, 2_000) == [0, 4]
+
+    standby_pair.play(script)
+
+
+def test_a_promotion_without_the_unbound_target_is_refused():
+    async def script(east, west):
+        await owe(east)
+        await east.admin.routing.unbind(BINDING)
+        await west.follow_once(east, topics=("amqp.jobs",))
+        with pytest.raises(StandbyRefused, match=r"amqp\.jobs to amqp\.dead"):
+            await west.promote(east)
+        await west.admin.routing.declare_queue(QUEUES[1])
+        await west.promote(east)
+        assert await depths(west, 2_000) == [0, 4]
+
+    standby_pair.play(script)
+
+
+@pytest.mark.parametrize(("change", "is_cycle"), [("unbind", False), ("delete-exchange", False), ("unbind", True)])
+def test_letters_that_a_full_queue_cannot_pass_on_wait_for_room_unless_they_cycle(change, is_cycle):
+    async def script(east, _):
+        routing, middle = east.admin.routing, NamedQueue(name="middle")
+        await routing.declare_queue(middle)
+        passing = {"max-length": 0, "overflow": "reject-publish-dlx", "dead-letter-exchange": "letters"}
+        await routing.set_policy(Policy(name="pass", pattern="middle", definition=passing))
+        await owe(east, middle=middle.name)
+        if is_cycle:
+            await routing.bind(replace(BINDING, destination="jobs"))
         await CHANGES[change](routing)
-        side = await take_over(east, west)
-        assert await depths(side, 2_000) == [0, 1]
-        await side.admin.routing.delete_policy(FULL.name)
-        assert await depths(side, 6_000) == [0, 5]
+        await east.world.sleep_ms(6_000)
+        await routing.delete_policy("pass")
+        await east.world.sleep_ms(6_000)
+        assert (await routing.count([middle]))[0].ready_count == (0 if is_cycle else 4)
 
     standby_pair.play(script)

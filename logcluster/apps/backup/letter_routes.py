@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
+from logcluster.apps.backup.state import sections
 from logcluster.apps.routing.entries import alternate_of, entries_of, key_of
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.core.catalog.validation import matching_type
 from logcluster.core.catalog.view import RoutingView
+from logcluster.core.coordinators.queues.queue_state import queue_of
+from logcluster.core.coordinators.queues.records import HistoryRecord
 from logcluster.model.errors import BackupRefused, UnsupportedVersion
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
@@ -18,11 +21,13 @@ from logcluster.model.routing.entries import (
     Definitions,
     Exchange,
     NamedQueue,
+    resource_name,
 )
 from logcluster.model.routing.holding import (
     holding_queues,
     is_holding,
 )
+from logcluster.wire.queue_records import QueueRecordCodec
 
 
 async def check_letter_routes(
@@ -59,6 +64,54 @@ async def check_letter_routes(
                 raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))
             warnings.append(problem)
     return warnings
+
+
+async def check_owed_letters(
+    routing: RoutingAdmin, read_section: sections.ReadSection, saved: Definitions, restored: Definitions
+) -> list[str]:
+    """Return a warning for each restored queue that owes dead letters to a queue that would not exist.
+
+    Raises:
+        BackupRefused: the backup has such a receiving queue.
+    """
+    warnings: list[str] = []
+    with suppress(UnsupportedVersion):
+        present = await routing.definitions(with_bindings=False)
+        for source, lacking in (await missing_targets(read_section, restored, present)).items():
+            problem = f"{source} owes dead letters to {', '.join(sorted(lacking))}, which this cluster lacks"
+            if (saved_lacking := lacking & queue_topics(saved)) and not present.is_partial:
+                options = " ".join(f"--topic {topic}" for topic in sorted(saved_lacking))
+                raise BackupRefused(
+                    f"nothing was restored: {problem}", hint=f"add `{options}`, or first declare the receiving queues"
+                )
+            warnings.append(problem)
+    return warnings
+
+
+async def missing_targets(
+    read_section: sections.ReadSection, copied: Definitions, present: Definitions
+) -> dict[str, set[str]]:
+    """By topic, the queues that are neither copied nor present, although a copied queue owes them dead letters.
+
+    The bindings do not show these routes, because a letter keeps the targets that it had when it was routed.
+    """
+    hosts = {queue.topic: queue.virtual_host for queue in _all_queues(copied)}
+    existing = queue_topics(copied) | queue_topics(present)
+    missing: dict[str, set[str]] = {}
+    async for record in sections.read_records(read_section, sections.QUEUES, QueueRecordCodec()):
+        if isinstance(record, HistoryRecord) and record.value and (source := queue_of(record.queue).group) in hosts:
+            for topic in {resource_name(hosts[source], name) for name in record.value.owed_to} - existing:
+                missing.setdefault(source, set()).add(topic)
+    return missing
+
+
+def queue_topics(definitions: Definitions) -> set[str]:
+    """The topics of the queues, including those that hold delayed messages."""
+    return {queue.topic for queue in _all_queues(definitions)}
+
+
+def _all_queues(definitions: Definitions) -> Iterable[NamedQueue]:
+    return (*definitions.queues, *holding_queues(definitions))
 
 
 def _remedy(lacking: list[str], restored: Definitions) -> str:

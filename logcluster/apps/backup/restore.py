@@ -15,7 +15,7 @@ from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.expiry import RestoredAges, listed
 from logcluster.apps.backup.late_records import LateRecords
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
-from logcluster.apps.backup.letter_routes import check_letter_routes
+from logcluster.apps.backup.letter_routes import check_letter_routes, check_owed_letters
 from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
 from logcluster.apps.backup.policy_checks import check_policies, recheck_policies
 from logcluster.apps.backup.progress import Meter, OnProgress
@@ -346,6 +346,7 @@ class _Restore:
         warnings = await check_letter_routes(self._client.admin.routing, saved, restored, filled)
         if not is_whole_cluster or self._manifest.facts.excluded_patterns:  # otherwise, the original had no route
             self._warnings += warnings
+            self._warnings += await check_owed_letters(self._client.admin.routing, self._read_section, saved, restored)
         self._warnings += await check_policies(self._client, restored, self._message_count(targets))
         return restored
 

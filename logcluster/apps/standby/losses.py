@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from logcluster.apps.backup.cut import take_cut
 from logcluster.apps.backup.expiry import listed
-from logcluster.apps.backup.letter_routes import LetterRoutes
+from logcluster.apps.backup.letter_routes import LetterRoutes, missing_targets, queue_topics
 from logcluster.apps.backup.policy_checks import find_unstorable
 from logcluster.apps.backup.state import mqtt, sections
 from logcluster.apps.backup.state.definitions import read_definitions
@@ -126,12 +126,15 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
     kept = replace(present, exchanges=tuple(one for one in present.exchanges if key_of(one) in shared))
     before, after = LetterRoutes(saved), LetterRoutes(copied, kept)
     plan = plan_policies(copied, present, replaces=True)
+    missing = await missing_targets(read_section, copied, present)
+    saved_topics = queue_topics(saved)
     losses = _loss(
         "AMQP dead letters are dropped, because this cluster lacks their routes",
         (
             f"{queue.topic} to {topic}"
             for queue in (*copied.queues, *(one for one in holding_queues(copied) if one.topic in sealed))
-            for topic in set(before.receivers(queue)) - set(after.receivers(queue))
+            for topic in (set(before.receivers(queue)) - set(after.receivers(queue)))
+            | (missing.get(queue.topic, set()) & saved_topics)
         ),
         "follow the receiving queues too, or declare them and their exchanges here as in the source",
     ) + _loss(

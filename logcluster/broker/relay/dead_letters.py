@@ -174,10 +174,14 @@ class DeadLetterRouter:
                     errors[index] = error
                     continue
                 try:
-                    letter, next_targets = self._address(target, message, "maxlen")
+                    letter, next_targets, cause = self._route(target, message, "maxlen")
                 except _DENIALS:
                     errors[index] = error
                     continue
+                if cause in ("no_exchange", "no_route"):  # the source keeps the letter until there is room or a route
+                    errors[index] = error
+                elif cause is not None:
+                    self._drop(target, cause)
                 passed += [(index, await self._forward(one, [letter], self._user_of(target))) for one in next_targets]
         for index, receipts in passed:
             errors[index] = (await receipts())[0] or errors[index]
@@ -243,13 +247,21 @@ class DeadLetterRouter:
     def _address(
         self, queue: NamedQueue, message: Message, reason: DeadLetterReason
     ) -> tuple[Message, list[NamedQueue]]:
-        """Return a message as a dead letter, and the queues that it goes to."""
+        """As `_route`, but drop the copies that have no target."""
+        letter, targets, cause = self._route(queue, message, reason)
+        if cause is not None:
+            self._drop(queue, cause)
+        return letter, targets
+
+    def _route(
+        self, queue: NamedQueue, message: Message, reason: DeadLetterReason
+    ) -> tuple[Message, list[NamedQueue], str | None]:
+        """Return a message as a dead letter, the queues that it goes to, and why it misses some or all."""
         publisher = self._check_rights(queue)
         view, name = self._catalog.view, queue.options.dead_letter_exchange
         exchange = None if name is None else view.exchange(queue.virtual_host, name)
         if exchange is None:
-            self._drop(queue, "no_exchange")
-            return message, []
+            return message, [], "no_exchange"
         try:
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
             routed = view.route(exchange, letter.routing_keys, letter.headers, publisher, letter.properties)
@@ -257,14 +269,11 @@ class DeadLetterRouter:
             raise
         except (ValueError, LogClusterError):
             # Publishers choose the headers. Retrying would block the queue's other letters forever.
-            self._drop(queue, "malformed")
-            return message, []
-        targets = [target for target in routed if letter.may_reach(target.name)]
+            return message, [], "malformed"
         if not routed:
-            self._drop(queue, "no_route")
-        elif len(targets) < len(routed):
-            self._drop(queue, "cycle")
-        return _marked_like(message, letter), targets
+            return message, [], "no_route"
+        targets = [target for target in routed if letter.may_reach(target.name)]
+        return _marked_like(message, letter), targets, "cycle" if len(targets) < len(routed) else None
 
     def _drop(self, queue: NamedQueue, cause: str) -> None:
         self.dropped_counts[cause] += 1
