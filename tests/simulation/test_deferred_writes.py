@@ -242,6 +242,20 @@ async def test_a_full_queue_passes_nothing_on_for_a_denied_author(teams):
 
 
 @with_teams()
+async def test_a_letter_that_was_passed_on_waits_while_the_full_queues_author_is_denied(teams):
+    dead = await teams.declare("dead", max_length=1, overflow="reject-publish")
+    await teams.store(0, dead, [b"first"])
+    await expiring_queue(teams.ann, "", **{"x-max-length": 0, "x-overflow": "reject-publish-dlx"})
+    source = await teams.declare("source", message_ttl=100, dead_letter_exchange="", dead_letter_routing_key="q")
+    await teams.store(0, source, [b"passed"])
+    await teams.world.sleep_ms(1_000)
+    async with teams.denied("amqp.dead"):
+        await teams.root.admin.routing.purge_queue("dead")
+        assert b"passed" not in await teams.values("amqp.dead", after_ms=3_000)
+    assert b"passed" in await teams.values("amqp.dead", after_ms=6_000)
+
+
+@with_teams()
 async def test_a_denied_binding_or_alternate_exchange_stops_serving_only_its_author(teams):
     async def route(caller):
         session = await teams.on(0, teams.nodes[0].node.components.require(Routing).requests.session(caller, "/"))

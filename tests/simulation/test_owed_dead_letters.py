@@ -11,6 +11,7 @@ from logcluster.model.errors import BackupRefused, StandbyRefused
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
 
 QUEUES = [NamedQueue(name="jobs"), NamedQueue(name="dead")]
+MIDDLE = NamedQueue(name="middle/50%2F")
 BINDING = Binding(source="letters", destination="dead")
 FULL = Policy(name="full", pattern="dead", definition={"max-length": 1, "overflow": "reject-publish"})
 MOVE = Policy(name="move", pattern="jobs", definition={"max-length": 0, "dead-letter-exchange": "letters"})
@@ -46,6 +47,18 @@ async def promote(east, west):
     return west
 
 
+def move_through(name):
+    return replace(MOVE, definition={"max-length": 0, "dead-letter-exchange": "", "dead-letter-routing-key": name})
+
+
+async def declare_middle(routing):
+    """Declare a queue that passes everything on to the exchange `letters`."""
+    await routing.declare_exchange(Exchange(name="letters", type="fanout"))
+    await routing.declare_queue(MIDDLE)
+    passing = {"max-length": 0, "overflow": "reject-publish-dlx", "dead-letter-exchange": "letters"}
+    await routing.set_policy(Policy(name="pass", pattern="middle", definition=passing))
+
+
 async def owe(side, *, middle=None):
     """Leave one letter in `dead`, and four waiting for it. They pass through the queue `middle`, if there is one."""
     routing = side.admin.routing
@@ -56,8 +69,7 @@ async def owe(side, *, middle=None):
     for _ in range(5):
         await routing.publish("", "jobs", b"x")
     await routing.set_policy(FULL)
-    through = {"max-length": 0, "dead-letter-exchange": "", "dead-letter-routing-key": middle}
-    await routing.set_policy(MOVE if middle is None else replace(MOVE, definition=through))
+    await routing.set_policy(MOVE if middle is None else move_through(middle))
     assert await depths(side, 1_000) == [0, 1]
 
 
@@ -78,15 +90,17 @@ def test_owed_letters_outlast_their_route(change, take_over):
     standby_pair.play(script)
 
 
-def test_a_restore_without_the_unbound_target_is_refused():
+@pytest.mark.parametrize("middle", [None, MIDDLE.name])
+def test_a_restore_without_the_unbound_target_is_refused(middle):
     async def script(east, west):
-        await owe(east)
+        await declare_middle(east.admin.routing)
+        await owe(east, middle=middle)
         await east.admin.routing.unbind(BINDING)
         await create_backup(east.client, store := MemoryStore())
         with pytest.raises(BackupRefused, match=r"nothing was restored.*owes dead letters to amqp\.dead") as refusal:
-            await restore_backup(west.client, store, topics=["amqp.jobs"])
+            await restore_backup(west.client, store, topics=["amqp.jobs", MIDDLE.topic])
         assert "--topic amqp.dead" in refusal.value.hint
-        await restore_backup(west.client, store, topics=["amqp.jobs", "amqp.dead"])
+        await restore_backup(west.client, store, topics=["amqp.jobs", MIDDLE.topic, "amqp.dead"])
         await check_letters_arrive(west)
 
     standby_pair.play(script)
@@ -120,20 +134,42 @@ def test_a_promotion_without_the_unbound_target_is_refused():
     standby_pair.play(script)
 
 
-@pytest.mark.parametrize(("change", "is_cycle"), [("unbind", False), ("delete-exchange", False), ("unbind", True)])
-def test_letters_that_a_full_queue_cannot_pass_on_wait_for_room_unless_they_cycle(change, is_cycle):
+@pytest.mark.parametrize("take_over", [None, restart, restore])
+@pytest.mark.parametrize("change", ["unbind", "delete-middle", "remove-policy"])
+def test_letters_that_a_full_queue_has_passed_on_reach_each_next_queue_once(change, take_over):
+    async def script(east, west):
+        routing, roomy = east.admin.routing, NamedQueue(name="roomy")
+        await declare_middle(routing)
+        await routing.declare_queue(roomy)
+        await routing.bind(replace(BINDING, destination=roomy.name))
+        await owe(east, middle=MIDDLE.name)
+        await east.world.sleep_ms(2_000)
+        if change == "unbind":
+            await routing.unbind(BINDING)
+        else:
+            await (routing.delete_queue(MIDDLE.name) if change == "delete-middle" else routing.delete_policy("pass"))
+        side = east if take_over is None else await take_over(east, west)
+        await check_letters_arrive(side)
+        assert (await side.admin.routing.count([roomy]))[0].ready_count == 5
+
+    standby_pair.play(script)
+
+
+@pytest.mark.parametrize("exchange", ["letters", "missing", "cycle"])
+def test_letters_that_a_full_queue_cannot_pass_on_wait_for_room_unless_they_cycle(exchange):
     async def script(east, _):
-        routing, middle = east.admin.routing, NamedQueue(name="middle")
-        await routing.declare_queue(middle)
-        passing = {"max-length": 0, "overflow": "reject-publish-dlx", "dead-letter-exchange": "letters"}
-        await routing.set_policy(Policy(name="pass", pattern="middle", definition=passing))
-        await owe(east, middle=middle.name)
-        if is_cycle:
+        routing = east.admin.routing
+        await declare_middle(routing)
+        await routing.declare_queue(QUEUES[0])
+        if exchange == "missing":
+            await routing.delete_exchange("letters")
+        elif exchange == "cycle":
             await routing.bind(replace(BINDING, destination="jobs"))
-        await CHANGES[change](routing)
-        await east.world.sleep_ms(6_000)
+        await routing.publish("", "jobs", b"x")
+        await routing.set_policy(move_through(MIDDLE.name))
+        await east.world.sleep_ms(1_000)
         await routing.delete_policy("pass")
-        await east.world.sleep_ms(6_000)
-        assert (await routing.count([middle]))[0].ready_count == (0 if is_cycle else 4)
+        await east.world.sleep_ms(3_000)
+        assert (await routing.count([MIDDLE]))[0].ready_count == (exchange != "cycle")
 
     standby_pair.play(script)

@@ -27,6 +27,7 @@ from logcluster.model.routing.holding import (
     holding_queues,
     is_holding,
 )
+from logcluster.model.routing.letter_paths import queues_on
 from logcluster.wire.queue_records import QueueRecordCodec
 
 
@@ -100,7 +101,8 @@ async def missing_targets(
     missing: dict[str, set[str]] = {}
     async for record in sections.read_records(read_section, sections.QUEUES, QueueRecordCodec()):
         if isinstance(record, HistoryRecord) and record.value and (source := queue_of(record.queue).group) in hosts:
-            for topic in {resource_name(hosts[source], name) for name in record.value.owed_to} - existing:
+            targets = {resource_name(hosts[source], queues_on(path)[-1]) for path in record.value.owed_to}
+            for topic in targets - existing:
                 missing.setdefault(source, set()).add(topic)
     return missing
 

@@ -26,15 +26,16 @@ if TYPE_CHECKING:
     from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 
 Letters: TypeAlias = Sequence[tuple[Message, DeadLetterReason]]
-Receipts: TypeAlias = Callable[[], Awaitable[Sequence[LogClusterError | None]]]
-"""Waits for a target's response to each message: None, or the reason to send it again."""
+Receipt: TypeAlias = LogClusterError | list[str] | None
+"""A target's response to a message: None, the reason to send it again, or the targets that take it instead."""
+Receipts: TypeAlias = Callable[[], Awaitable[Sequence[Receipt]]]
 
 
 class Router(Protocol):
     """Stores the ended records of a topic's queue in other queues. Every method may raise `LogClusterError`."""
 
     async def address(self, topic_id: TopicId, letters: Letters) -> Sequence[tuple[Message, Sequence[str]]]:
-        """Return each message as a dead letter, with the names of its targets."""
+        """Return each message as a dead letter, with its targets as `letter_paths` writes them."""
 
     async def remake(self, topic_id: TopicId, letters: Letters) -> Sequence[Message]:
         """Return the dead letters of messages that were addressed earlier."""

@@ -236,13 +236,18 @@ class RoutingTask:
         self._environment.scope.spawn(self._settle(target, attempts, offsets, receipts), name="route-receipts")
 
     async def _settle(self, target: str, attempts: _Attempts, offsets: Sequence[int], receipts: Receipts) -> None:
-        errors = dict(zip(offsets, await receipts(), strict=True))
+        outcomes = dict(zip(offsets, await receipts(), strict=True))
         if not self.is_running:
             return
+        errors: dict[int, LogClusterError | None] = {}
+        for offset, outcome in outcomes.items():
+            if isinstance(outcome, list):
+                self._ended.pass_on(offset, target, outcome)
+            errors[offset] = None if isinstance(outcome, list) else outcome
         stored = [offset for offset, error in errors.items() if error is None]
         doubtful = [offset for offset, error in errors.items() if error is not None and not error.definite]
         self._ended.maybe_routed.update(filter(self._ended.routes.__contains__, doubtful))
-        self._ended.settle_copies(target, stored)
+        self._ended.settle_copies(target, stored)  # it ignores those that were passed on
         for offset, error in errors.items():
             if isinstance(error, MessageTooLarge | InvalidRecord):
                 self._unfit.setdefault(target, {})[offset] = self._environment.clock.monotonic_ms()

@@ -11,7 +11,7 @@ from typing import Final, Protocol, TypeAlias
 
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.queues.environment import Letters, Receipts
+from logcluster.broker.queues.environment import Letters, Receipt, Receipts
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.core.relay.message_memory import MessageMemory, memory_of
 from logcluster.model.errors import (
@@ -27,6 +27,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import KIB
 from logcluster.model.routing.entries import NamedQueue, Table
+from logcluster.model.routing.letter_paths import path_to, queues_on
 from logcluster.model.routing.messages import REPEAT, DeadLetterReason, Message, as_repeat
 from logcluster.observability import logs
 from logcluster.runtime.clock import Clock
@@ -123,12 +124,15 @@ class DeadLetterRouter:
             await self._turns.begin(_cost(message))
             letter, targets = self._address(queue, message, reason)
             self._turns.spend(len(targets))
-            addressed.append((letter, [target.name for target in targets]))
+            addressed.append((letter, [path_to(target.name) for target in targets]))
         return addressed
 
     async def remake(self, topic_id: TopicId, letters: Letters) -> list[Message]:
         """See `Router.remake`."""
-        queue, messages = await self._source(topic_id), []
+        return await self._remake(await self._source(topic_id), letters)
+
+    async def _remake(self, queue: NamedQueue, letters: Letters) -> list[Message]:
+        messages = []
         for message, reason in letters:
             await self._turns.begin(_cost(message))
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
@@ -137,55 +141,58 @@ class DeadLetterRouter:
 
     async def forward(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
         """See `Router.forward`."""
-        queue = await self._source(topic_id)
-        found = self._catalog.view.target(queue.virtual_host, target)
-        return None if found is None else await self._forward(found, messages, self._user_of(queue))
+        return await self._forward(topic_id, target, messages, may_schedule=False)
 
     async def defer(self, topic_id: TopicId, target: str, messages: Sequence[Message]) -> Receipts | None:
         """See `Router.defer`."""
-        queue = await self._source(topic_id)
-        found = self._catalog.view.target(queue.virtual_host, target)
-        if found is None or found.owner is not None:
-            return await self.forward(topic_id, target, messages)
-        user, confirmations = self._user_of(queue), []
-        for message in messages:
-            await self._turns.begin(COPY_COST)
-            confirmations.append(await self._schedule(found, message, user))
-        return partial(self._receipts, found, (), confirmations)
+        return await self._forward(topic_id, target, messages, may_schedule=True)
 
-    async def _forward(self, target: NamedQueue, messages: Sequence[Message], user: str) -> Receipts:
-        confirmations = []
+    async def _forward(
+        self, topic_id: TopicId, path: str, messages: Sequence[Message], *, may_schedule: bool
+    ) -> Receipts | None:
+        sender = await self._source(topic_id)
+        *passed, target = (self._catalog.view.target(sender.virtual_host, name) for name in queues_on(path))
+        if target is None:
+            return None
+        for queue in passed:
+            # A queue that has lost its exchange, or is deleted, only adds no history.
+            if queue is not None and queue.options.dead_letter_exchange is not None:
+                try:
+                    self._check_rights(queue)
+                except _DENIALS as error:
+                    return partial(_refusals, error, len(messages))
+                sender, messages = queue, await self._remake(queue, [(message, "maxlen") for message in messages])
+        publish = self._schedule if may_schedule and target.owner is None else self._publish
+        user, confirmations = self._user_of(sender), []
         for message in messages:
             await self._turns.begin(COPY_COST)
-            copy = _KeptLetter(*message) if _passes_on(target) else message
-            confirmations.append(await self._publish(target, copy, user))
-        return partial(self._receipts, target, messages if _passes_on(target) else (), confirmations)
+            confirmations.append(await publish(target, _KeptLetter(*message) if _passes_on(target) else message, user))
+        return partial(self._receipts, path, target, messages if _passes_on(target) else (), confirmations)
 
     async def _receipts(
-        self, target: NamedQueue, kept: Sequence[Message], confirmations: Sequence[Confirmation]
-    ) -> list[LogClusterError | None]:
+        self, path: str, target: NamedQueue, kept: Sequence[Message], confirmations: Sequence[Confirmation]
+    ) -> list[Receipt]:
         await asyncio.wait(dict.fromkeys(confirmations))
-        errors = [_obstacle(target, confirmation) for confirmation in confirmations]
-        passed: list[tuple[int, Receipts]] = []
+        receipts: list[Receipt] = [_obstacle(target, confirmation) for confirmation in confirmations]
         for index, message in enumerate(kept):
             if target.owner is None and isinstance(error := confirmations[index].result(), QueueFull):
                 await self._turns.begin(_cost(message))
-                if not self._catalog.is_current:  # a stale view may lack the next targets
-                    errors[index] = error
-                    continue
-                try:
-                    letter, next_targets, cause = self._route(target, message, "maxlen")
-                except _DENIALS:
-                    errors[index] = error
-                    continue
-                if cause in ("no_exchange", "no_route"):  # the source keeps the letter until there is room or a route
-                    errors[index] = error
-                elif cause is not None:
-                    self._drop(target, cause)
-                passed += [(index, await self._forward(one, [letter], self._user_of(target))) for one in next_targets]
-        for index, receipts in passed:
-            errors[index] = (await receipts())[0] or errors[index]
-        return errors
+                receipts[index] = self._pass_on(path, target, message, error)
+        return receipts
+
+    def _pass_on(self, path: str, queue: NamedQueue, message: Message, refusal: QueueFull) -> Receipt:
+        """Return the next targets of a letter that a full queue has refused. Without a route, it has to wait."""
+        if not self._catalog.is_current:  # a stale view may lack the next targets
+            return refusal
+        try:
+            _, targets, cause = self._route(queue, message, "maxlen")
+        except _DENIALS:
+            return refusal
+        if cause in ("no_exchange", "no_route"):
+            return refusal
+        if cause is not None:
+            self._drop(queue, cause)
+        return [path_to(target.name, through=path) for target in targets] or None
 
     def on_refused(self, queue: NamedQueue, message: Message) -> None:
         """The length limit of a durable queue has refused a message."""
@@ -285,6 +292,10 @@ class DeadLetterRouter:
                 exchange=queue.options.dead_letter_exchange,
                 cause=cause,
             )
+
+
+async def _refusals(error: LogClusterError, count: int) -> list[Receipt]:
+    return [error] * count
 
 
 def _obstacle(target: NamedQueue, confirmation: Confirmation) -> LogClusterError | None:

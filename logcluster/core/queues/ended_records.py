@@ -18,7 +18,8 @@ from logcluster.model.queues import EndReason, QueuePolicy
 
 Decision = Literal["retry", "dead-letter", "drop"]
 TARGETS_STORED_MAX: Final = 1_000
-"""The targets of a record are stored if they are this few, so that its state fits into one write."""
+TARGETS_LENGTH_MAX: Final = 800_000
+"""The targets of a record are stored if they are this few and short, so that its state fits into one write."""
 TARGETS_UPDATED_MAX: Final = 32
 """They are stored again only when this few remain. An outdated list merely causes duplicates."""
 
@@ -250,9 +251,14 @@ class EndedRecords:
                 routes.add(offset)
         self.finish_routing(routed)
 
+    def pass_on(self, offset: int, target: str, successors: Sequence[str]) -> None:
+        """Replace a target of a record with the targets to which it passes its copy."""
+        if self.routes.settle(offset, target) is not None:
+            self._store_targets(offset, self.routes.extend(offset, successors), TARGETS_STORED_MAX)
+
     def _store_targets(self, offset: int, targets: Sequence[str], count_max: int) -> None:
         """Keep a new leader from routing again: the bindings may be gone, and other targets would get duplicates."""
-        if len(targets) <= count_max:
+        if len(targets) <= count_max and sum(map(len, targets)) <= TARGETS_LENGTH_MAX:
             states = self._backlog.delivery_states
             states.kept[offset].owed_to = tuple(targets)
             states.change(states.kept[offset])

@@ -50,12 +50,19 @@ class Routes:
     def address(self, offset: int, targets: Sequence[str]) -> None:
         """Put an unaddressed record into the backlogs of its targets, of which there must be at least one."""
         del self.unaddressed[offset]
-        self._owed[offset] = list(targets)
+        self._owed[offset] = []
+        self.extend(offset, targets)
+
+    def extend(self, offset: int, targets: Sequence[str]) -> Sequence[str]:
+        """Give an addressed record more targets, and return all that lack it."""
+        owed = self._owed[offset]
+        owed += targets
         self._copy_count += len(targets)
         for target in targets:
             if target not in self.backlogs:
                 self.backlogs[target] = OrderedDict()
             self.backlogs[target][offset] = None
+        return owed
 
     def settle(self, offset: int, target: str) -> Sequence[str] | None:
         """A target no longer needs its copy. Return the remaining targets, or None if it was owed none."""

@@ -110,13 +110,16 @@ def test_a_durable_queue_keeps_its_letters_until_the_target_has_room():
     Relays(brokers=1).run(scenario)
 
 
-def test_a_target_that_dead_letters_its_overflow_gets_no_retry():
+@kinds
+def test_a_target_that_dead_letters_its_overflow_gets_no_retry(owner_id):
     async def scenario(cluster):
         last = await cluster.declare("last", owner_id=0)
-        await cluster.declare("full", owner_id=0, max_length=0, overflow="reject-publish-dlx", **to("last"))
+        await cluster.declare("full", owner_id=owner_id, max_length=0, overflow="reject-publish-dlx", **to("last"))
         await route(cluster, await cluster.declare("source", **to("full")), 1)
         await cluster.world.sleep_ms(10)
-        assert (await cluster.count(0, last)).ready_count == 1
+        _, inbox = await cluster.consume(0, last)
+        await cluster.world.sleep_ms(10)
+        assert list(map(deaths, inbox.deliveries)) == [[("full", "maxlen"), ("source", "rejected")]]
 
     Relays(brokers=1).run(scenario)
 

@@ -394,6 +394,21 @@ async def test_a_new_leader_knows_the_unbound_targets_of_a_wide_fan_out():
         assert router.others == [b"a"] * len(names)
 
 
+@in_virtual_time
+async def test_targets_that_exceed_a_write_of_the_state_are_not_stored():
+    async with QueueBroker(**ROUTE) as bench:
+        Router(bench, ["x" * (ended_records.TARGETS_LENGTH_MAX + 1)]).forward = lambda *_: asyncio.Event().wait()
+        bench.produce(b"a")
+        await overflow(bench, 1)
+        await bench.pass_time(100)
+        bench.lead()
+        router = Router(bench)
+        router.targets.append("x" * (ended_records.TARGETS_LENGTH_MAX + 1))
+        await load(bench)
+        await bench.pass_time(100)
+        assert router.letters == [(b"a", "maxlen")]
+
+
 @pytest.mark.parametrize("is_new_leader", [False, True])
 @pytest.mark.parametrize(("before", "after"), [(["first"], ["new"]), (["first", "healthy"], ["healthy"])])
 @in_virtual_time

@@ -539,7 +539,9 @@ class QueueRecordValue(_message.Message):
 
     @_builtins.property
     def owed_to(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The queues that still lack a routed record. Release 0.13.0 ignores this field, and routes the record again."""
+        """The queues that still lack a routed record, as model/routing/letter_paths.py encodes them. Release 0.13.0 ignores
+        this field, and routes the record again.
+        """
 
     def __init__(
         self,
