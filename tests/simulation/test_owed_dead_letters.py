@@ -51,11 +51,11 @@ def move_through(name):
     return replace(MOVE, definition={"max-length": 0, "dead-letter-exchange": "", "dead-letter-routing-key": name})
 
 
-async def declare_middle(routing):
-    """Declare a queue that passes everything on to the exchange `letters`."""
+async def declare_middle(routing, exchange="letters"):
+    """Declare a queue that passes everything on to an exchange."""
     await routing.declare_exchange(Exchange(name="letters", type="fanout"))
     await routing.declare_queue(MIDDLE)
-    passing = {"max-length": 0, "overflow": "reject-publish-dlx", "dead-letter-exchange": "letters"}
+    passing = {"max-length": 0, "overflow": "reject-publish-dlx", "dead-letter-exchange": exchange}
     await routing.set_policy(Policy(name="pass", pattern="middle", definition=passing))
 
 
@@ -155,21 +155,20 @@ def test_letters_that_a_full_queue_has_passed_on_reach_each_next_queue_once(chan
     standby_pair.play(script)
 
 
-@pytest.mark.parametrize("exchange", ["letters", "missing", "cycle"])
-def test_letters_that_a_full_queue_cannot_pass_on_wait_for_room_unless_they_cycle(exchange):
+def test_a_letter_that_a_full_queue_cannot_route_does_not_hold_up_later_ones():
     async def script(east, _):
         routing = east.admin.routing
-        await declare_middle(routing)
-        await routing.declare_queue(QUEUES[0])
-        if exchange == "missing":
-            await routing.delete_exchange("letters")
-        elif exchange == "cycle":
-            await routing.bind(replace(BINDING, destination="jobs"))
-        await routing.publish("", "jobs", b"x")
-        await routing.set_policy(move_through(MIDDLE.name))
-        await east.world.sleep_ms(1_000)
-        await routing.delete_policy("pass")
-        await east.world.sleep_ms(3_000)
-        assert (await routing.count([MIDDLE]))[0].ready_count == (exchange != "cycle")
+        await declare_middle(routing, exchange="amq.direct")
+        for queue in QUEUES:
+            await routing.declare_queue(queue)
+        await routing.bind(Binding(source="amq.direct", destination="dead", routing_key="good"))
+        await routing.declare_exchange(Exchange(name="in", type="fanout"))
+        await routing.bind(Binding(source="in", destination="jobs"))
+        await routing.bind(replace(BINDING, destination=MIDDLE.name))
+        await routing.set_policy(MOVE)
+        for key in ("bad", "good", "good"):
+            await routing.publish("in", key, b"x")
+            await east.world.sleep_ms(500)
+        assert await depths(east, 1_000) == [0, 2]
 
     standby_pair.play(script)

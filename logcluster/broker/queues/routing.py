@@ -1,4 +1,4 @@
-"""Hands the ended records of one queue to the router, at least once and in order for each target.
+"""Hands the ended records of one queue to the router, at least once, and in order unless a target refuses some.
 
 The end of a record is stored before it is routed, and the record is finished when all its targets have stored it. The
 next leader therefore sends again whatever was on its way, marked as a repeat. Each target is retried on its own, and

@@ -181,17 +181,13 @@ class DeadLetterRouter:
         return receipts
 
     def _pass_on(self, path: str, queue: NamedQueue, message: Message, refusal: QueueFull) -> Receipt:
-        """Return the next targets of a letter that a full queue has refused. Without a route, it has to wait."""
+        """Return the next targets of a letter that a full queue has refused, or the refusal if it must wait."""
         if not self._catalog.is_current:  # a stale view may lack the next targets
             return refusal
         try:
-            _, targets, cause = self._route(queue, message, "maxlen")
+            _, targets = self._address(queue, message, "maxlen")
         except _DENIALS:
             return refusal
-        if cause in ("no_exchange", "no_route"):
-            return refusal
-        if cause is not None:
-            self._drop(queue, cause)
         return [path_to(target.name, through=path) for target in targets] or None
 
     def on_refused(self, queue: NamedQueue, message: Message) -> None:
@@ -254,21 +250,13 @@ class DeadLetterRouter:
     def _address(
         self, queue: NamedQueue, message: Message, reason: DeadLetterReason
     ) -> tuple[Message, list[NamedQueue]]:
-        """As `_route`, but drop the copies that have no target."""
-        letter, targets, cause = self._route(queue, message, reason)
-        if cause is not None:
-            self._drop(queue, cause)
-        return letter, targets
-
-    def _route(
-        self, queue: NamedQueue, message: Message, reason: DeadLetterReason
-    ) -> tuple[Message, list[NamedQueue], str | None]:
-        """Return a message as a dead letter, the queues that it goes to, and why it misses some or all."""
+        """Return a message as a dead letter, and the queues that it goes to."""
         publisher = self._check_rights(queue)
         view, name = self._catalog.view, queue.options.dead_letter_exchange
         exchange = None if name is None else view.exchange(queue.virtual_host, name)
         if exchange is None:
-            return message, [], "no_exchange"
+            self._drop(queue, "no_exchange")
+            return message, []
         try:
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
             routed = view.route(exchange, letter.routing_keys, letter.headers, publisher, letter.properties)
@@ -276,11 +264,14 @@ class DeadLetterRouter:
             raise
         except (ValueError, LogClusterError):
             # Publishers choose the headers. Retrying would block the queue's other letters forever.
-            return message, [], "malformed"
-        if not routed:
-            return message, [], "no_route"
+            self._drop(queue, "malformed")
+            return message, []
         targets = [target for target in routed if letter.may_reach(target.name)]
-        return _marked_like(message, letter), targets, "cycle" if len(targets) < len(routed) else None
+        if not routed:
+            self._drop(queue, "no_route")
+        elif len(targets) < len(routed):
+            self._drop(queue, "cycle")
+        return _marked_like(message, letter), targets
 
     def _drop(self, queue: NamedQueue, cause: str) -> None:
         self.dropped_counts[cause] += 1
