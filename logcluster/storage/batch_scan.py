@@ -103,11 +103,16 @@ def whole_batches(data: bytes) -> list[BatchHeader]:
     return headers
 
 
-def misplacement(header: BatchHeader, expected_offset: int, *, allow_gaps: bool) -> str | None:
+def misplacement(
+    header: BatchHeader, expected_offset: int, *, allow_gaps: bool, segment_end: int = OFFSET_MAX
+) -> str | None:
     """What is wrong with a batch that stands where `expected_offset` is due; None when nothing is."""
     base_offset = header.base_offset
-    if base_offset == expected_offset or (allow_gaps and base_offset > expected_offset):
+    if base_offset == expected_offset:
         return None
+    if allow_gaps and base_offset > expected_offset:
+        is_within = header.next_offset <= segment_end
+        return None if is_within else f"offset {base_offset} is beyond its segment, which ends before {segment_end}"
     if base_offset < expected_offset:
         return f"offset {base_offset} is out of order: it follows offset {expected_offset - 1}"
     return f"found offset {base_offset}, expected {expected_offset}"
@@ -170,6 +175,7 @@ class BatchScan:
         is_indexed: whether `expected_offset` comes from an index.
         verify: also verify checksums.
         allow_gaps: whether an offset may be larger than expected.
+        segment_end: no gap leads to a batch that reaches beyond this offset.
         epochs: the history that batches starting below `epochs_below` must agree with; None disables the check.
 
     After the iteration, `position` and `expected_offset` show where it stopped, and `problem` is None only if that is
@@ -186,6 +192,7 @@ class BatchScan:
         is_indexed: bool = False,
         verify: bool,
         allow_gaps: bool,
+        segment_end: int = OFFSET_MAX,
         epochs: LeaderEpochHistory | None = None,
         epochs_below: int = OFFSET_MAX,
     ) -> None:
@@ -198,6 +205,7 @@ class BatchScan:
         self._end_position = end_position
         self._verify = verify
         self._allow_gaps = allow_gaps
+        self._segment_end = segment_end
         self._is_indexed = is_indexed
         self._epochs = epochs
         self._epochs_below = epochs_below
@@ -254,7 +262,8 @@ class BatchScan:
             return f"a batch of {header.size_bytes} bytes is truncated"
         if self._verify and not check_crc(chunk, position, header):
             return "a batch has an invalid checksum"
-        problem = misplacement(header, self.expected_offset, allow_gaps=self._allow_gaps and not self._is_indexed)
+        allow_gaps = self._allow_gaps and not self._is_indexed
+        problem = misplacement(header, self.expected_offset, allow_gaps=allow_gaps, segment_end=self._segment_end)
         self._is_indexed = False
         if problem is None and self._epochs is not None and header.base_offset < self._epochs_below:
             problem = wrong_epoch(header, self._epochs)

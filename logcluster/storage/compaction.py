@@ -412,6 +412,9 @@ class CompactionPass:
                     self._check_current((segment,))
             if scan.problem is not None:
                 raise segment.damaged(scan.position, scan.problem)
+            if scan.expected_offset != segment.next_offset:
+                problem = f"the segment ends before offset {scan.expected_offset}, expected {segment.next_offset}"
+                raise segment.damaged(scan.position, problem)
         except OSError as error:
             raise CorruptLog(f"cannot read {segment.path}: {error.strerror}", path=segment.path) from error
         finally:

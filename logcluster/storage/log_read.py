@@ -73,6 +73,7 @@ def _read_segment(
     Batches before the wanted one are only passed over: they must continue one another, from the indexed offset on.
     """
     end_position = segment.size_bytes
+    segment_end = segment.next_offset  # after the size, because an append raises it first
     index = segment.index
     position = index.floor(start_offset)
     indexed_offset = index.offset_at(position)
@@ -90,7 +91,7 @@ def _read_segment(
             cursor = 0
             header, chunk = _read_batch(segment, file, position, end_position, size_bytes_max)
         is_wanted = header.next_offset > start_offset
-        problem = misplacement(header, expected, allow_gaps=allow_gaps)
+        problem = misplacement(header, expected, allow_gaps=allow_gaps, segment_end=segment_end)
         if is_wanted:
             problem = _damage(chunk, cursor, header) or problem or wrong_epoch(header, epochs)
         if problem is not None:
@@ -108,7 +109,7 @@ def _read_segment(
                 cursor,
                 expected,
                 end_position=min(len(chunk), begin + size_bytes_max),
-                end_offset=end_offset,
+                end_offset=min(end_offset, segment_end),
                 allow_gaps=allow_gaps,
                 epochs=epochs,
             )

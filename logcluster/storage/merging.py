@@ -72,4 +72,5 @@ def _ends_at(segment: Segment, *, size_bytes: int, next_offset: int) -> bool:
             return False
     finally:
         file.close()
+    segment.next_offset = next_offset  # a scan refuses batches beyond it
     return segment.recount(size_bytes, LogConfig()).next_offset == next_offset

@@ -181,6 +181,7 @@ class Segment:
             is_indexed=indexed_offset is not None,
             verify=True,
             allow_gaps=self.has_gaps,
+            segment_end=self.next_offset,
             epochs=epochs,
         )
 

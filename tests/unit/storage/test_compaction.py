@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from logcluster.record.compression import Compression
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.runtime.failpoints import CrashNow, install
 from logcluster.storage.compaction import CompactionPass, Turn
+from logcluster.storage.log_read import read_segments
 
 ALWAYS = CompactionPolicy(min_cleanable_dirty_ratio=0.0)
 
@@ -408,6 +410,40 @@ def test_damage_that_a_pass_meets_sets_the_replica_aside(compacted: Compacted) -
         compaction.run()
     assert compacted.storage.quarantines
     assert compacted.storage.failures == []
+
+
+def shift_last_batch(compacted: Compacted, shift: int) -> int:
+    """Change the base offset, which no checksum covers, of the last batch of a compacted segment, and return it."""
+    compacted.fill(40, keys=1)
+    compacted.compact()
+    compacted.fill(40, keys=1)
+    segment = compacted.log._segments.segments[0]
+    with closing(segment.open_for_read()) as file:
+        *_, (position, header) = segment.scan(file)
+    assert header.base_offset > segment.base_offset + 1, "there is a gap to move into"
+    with closing(compacted.storage.disk.open(segment.path)) as file:
+        file.write_at(position, (header.base_offset + shift).to_bytes(8, "big"))
+    return header.base_offset
+
+
+@pytest.mark.parametrize("shift", [-1, 1, 2**35])
+def test_a_pass_notices_a_last_batch_with_a_wrong_offset(compacted: Compacted, shift: int) -> None:
+    shift_last_batch(compacted, shift)
+    with pytest.raises(CorruptLog):
+        compacted.compact()
+
+
+@pytest.mark.parametrize("shift", [1, 2**35])
+@pytest.mark.parametrize("reader", ["first", "later", "scan"])
+def test_readers_notice_a_batch_beyond_its_compacted_segment(compacted: Compacted, shift: int, reader: str) -> None:
+    offset = shift_last_batch(compacted, shift)
+    log, segments = compacted.log, compacted.log._segments.segments
+    with pytest.raises(CorruptLog, match="beyond its segment"):
+        if reader == "scan":
+            segments[0].find_batch(offset, log.leader_epochs)
+        else:
+            start = offset if reader == "first" else 0
+            read_segments(segments, start, size_bytes_max=2**20, end_offset=2**40, epochs=log.leader_epochs)
 
 
 def test_segments_age_by_their_last_write_after_a_pass(compacted: Compacted) -> None:
