@@ -103,7 +103,7 @@ PROBES: Final[Mapping[str, str]] = {
     "storage.compaction.state_outdated": "a log's stored compaction state did not match its epochs",
     "storage.compaction.swap_finished_early": "a log was truncated or closed before merged segments were deleted",
     "storage.log.begins_inside_batch": "a follower's first batch starts below its log start offset",
-    "storage.log.first_gap": "a follower appended beyond its log end, as after compaction",
+    "storage.log.gap": "a follower appended beyond its log end, as after compaction",
     "storage.start.clean": "logs were opened after a clean shutdown",
     "storage.start.after_process_crash": "logs were opened after a process crash that lost no data",
     "storage.start.after_power_loss": "logs were opened after a crash that may have lost unsynced data",

@@ -112,7 +112,7 @@ def misplacement(
         return None
     if allow_gaps and base_offset > expected_offset:
         is_within = header.next_offset <= segment_end
-        return None if is_within else f"offset {base_offset} is beyond its segment, which ends before {segment_end}"
+        return None if is_within else f"offset {base_offset} follows a gap, but gaps end before {segment_end}"
     if base_offset < expected_offset:
         return f"offset {base_offset} is out of order: it follows offset {expected_offset - 1}"
     return f"found offset {base_offset}, expected {expected_offset}"

@@ -176,7 +176,12 @@ class LogCompaction:
         plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms())
         if plan is None:
             return None
-        self._files.allow_gaps()
+        try:
+            self._files.allow_gaps(plan.end_offset)
+        except OSError as error:
+            if is_disk_full(error):
+                return None
+            raise self._health.disk_failed(error) from error
         request = CompactionRequest(
             plan=plan,
             config=config,

@@ -27,8 +27,8 @@ from logcluster.storage.checkpoints import (
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_health import storage_failure
+from logcluster.storage.offset_markers import keeps_markers
 from logcluster.storage.recovery import RecoveryContext
-from logcluster.storage.start_marker import keeps_start_markers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,7 +41,7 @@ class LastRun:
         checkpoints: by the name of a log's directory; None if the file is damaged.
         boot_id: the machine's current boot ID; empty if unknown.
         last_boot_id: the boot ID during the previous run; None if unknown.
-        has_start_markers: see `RecoveryContext.has_start_marker`.
+        has_markers: see `RecoveryContext.has_markers`.
     """
 
     broker_epoch: int | None
@@ -49,7 +49,7 @@ class LastRun:
     checkpoints: dict[str, PartitionCheckpoint] | None
     boot_id: str
     last_boot_id: str | None
-    has_start_markers: bool
+    has_markers: bool
 
     @classmethod
     def take(cls, filesystem: Filesystem, directory: str) -> LastRun:
@@ -81,7 +81,7 @@ class LastRun:
             checkpoints=checkpoints,
             boot_id=boot_id,
             last_boot_id=str(boot["boot_id"]) if boot else None,
-            has_start_markers=keeps_start_markers(boot),
+            has_markers=keeps_markers(boot),
         )
 
     @property
@@ -103,7 +103,7 @@ class LastRun:
             is_clean=self.broker_epoch is not None,
             may_have_lost_unsynced=self.may_have_lost_unsynced,
             may_be_in_cache_only=not has_booted,
-            has_start_marker=self.has_start_markers,
+            has_markers=self.has_markers,
         )
 
 

@@ -309,7 +309,7 @@ class PartitionLog:
             self._health.check_usable()
         if headers is None:
             headers = whole_batches(data)
-        end_offset = self.log_end_offset
+        end_offset, has_gap = self.log_end_offset, False
         for header in headers:
             if (
                 header.base_offset != end_offset
@@ -317,6 +317,7 @@ class PartitionLog:
                 or (header.attributes & TRANSACTIONAL_FLAG and end_offset < self._history.transactions_from)
             ):
                 self._extend_history(header, end_offset, allow_gap)
+                has_gap = has_gap or header.base_offset != end_offset
                 end_offset = header.base_offset
             end_offset += header.last_offset_delta + 1
         try:
@@ -325,6 +326,9 @@ class PartitionLog:
                 active = self.files.add_segment(self.log_end_offset)
             elif must_roll(active, config, len(data), end_offset, header, now_ms) and active.size_bytes:
                 active = self._roll(active)
+            if has_gap:
+                probe("storage.log.gap")
+                self.files.allow_gaps(end_offset)
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
             active.append(data, headers, config, self.space, now_ms)
@@ -337,8 +341,12 @@ class PartitionLog:
     def _extend_history(self, header: BatchHeader, expected_offset: int, allow_gap: bool) -> None:
         if header.attributes & TRANSACTIONAL_FLAG and header.base_offset < self._history.transactions_from:
             self.files.expect_transactions(header.base_offset)
-        if header.base_offset != expected_offset:
-            self._check_gap(header.base_offset, expected_offset, allow_gap=allow_gap)
+        if header.base_offset != expected_offset and (header.base_offset < expected_offset or not allow_gap):
+            raise InvariantViolation(
+                "an append must continue at the log end offset",
+                base_offset=header.base_offset,
+                expected=expected_offset,
+            )
         if header.leader_epoch != self._history.latest_epoch:
             self._history.assign(header.leader_epoch, header.base_offset)
 
@@ -383,15 +391,6 @@ class PartitionLog:
         """Note that `leader_epoch` starts at the log end, although nothing is written in it yet."""
         self._health.check_usable()
         self._history.assign(leader_epoch, self.log_end_offset)
-
-    def _check_gap(self, base_offset: int, expected: int, *, allow_gap: bool) -> None:
-        if base_offset < expected or not allow_gap:
-            raise InvariantViolation(
-                "an append must continue at the log end offset", base_offset=base_offset, expected=expected
-            )
-        if not self._history.has_gaps:
-            probe("storage.log.first_gap")
-            self.files.allow_gaps()
 
     def _roll(self, active: Segment) -> Segment:
         self.files.close_active(active)

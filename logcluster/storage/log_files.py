@@ -30,10 +30,10 @@ from logcluster.storage.log_flush import PendingFlush
 from logcluster.storage.log_history import HISTORY_FILES, LogHistory
 from logcluster.storage.long_names import note_topic_name
 from logcluster.storage.merging import remove_merge_note, write_merge_note
+from logcluster.storage.offset_markers import GAPS, START, move_marker
 from logcluster.storage.recovery import RecoveredLog
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import SegmentSet
-from logcluster.storage.start_marker import move_marker
 
 
 class LogFiles:
@@ -60,6 +60,7 @@ class LogFiles:
         "_filesystem",
         "_finished",
         "_first_segment",
+        "_gaps_end_offset",
         "_history",
         "_marked_offset",
         "_merged",
@@ -96,6 +97,7 @@ class LogFiles:
         self._history = history
         self._metadata = recovered.metadata
         self._marked_offset = recovered.marked_offset
+        self._gaps_end_offset = recovered.gaps_end_offset
         self._unsynced: dict[int, Segment] = {}
         self._unindexed: list[Segment] = []
         self.has_new_names = False
@@ -134,8 +136,12 @@ class LogFiles:
         return self._create_segment(base_offset)
 
     def _mark_start(self, offset: int) -> None:
-        move_marker(self._filesystem, self._directories[0], self._marked_offset, offset)
+        move_marker(self._filesystem, self._directories[0], START, self._marked_offset, offset)
         self._marked_offset = offset
+
+    def _mark_gaps_end(self, offset: int) -> None:
+        move_marker(self._filesystem, self._directories[0], GAPS, self._gaps_end_offset, offset)
+        self._gaps_end_offset = offset
 
     def _create_segment(self, base_offset: int) -> Segment:
         segment = Segment(self._filesystem, self._directories[0], base_offset)
@@ -175,13 +181,17 @@ class LogFiles:
         self._finished = None
         self._unsynced[active.base_offset] = active
 
-    def allow_gaps(self) -> None:
-        """From now on offsets may be missing."""
+    def allow_gaps(self, end_offset: int) -> None:
+        """From now on offsets below `end_offset` may be missing. The log must have a segment."""
+        if end_offset <= self._gaps_end_offset and self._history.has_gaps:
+            return
+        self._mark_gaps_end(max(end_offset, self._gaps_end_offset))
+        self.has_new_names = True
+        self.unjournaled_offset = self.segments.segments[-1].next_offset
         if not self._history.has_gaps:
             self._history.allow_gaps()
             for segment in self.segments.segments:
                 segment.has_gaps = True
-                self.unjournaled_offset = segment.next_offset
 
     def expect_transactions(self, offset: int) -> None:
         """From `offset` on, which is about to be appended, batches may belong to transactions."""
@@ -301,6 +311,7 @@ class LogFiles:
             if segment is not active:
                 self._close_file(segment)
         failpoint("storage.log.truncate.before_small_files")
+        self._mark_gaps_end(min(end_offset, self._gaps_end_offset))
         directory, log_directory = self._directories
         for name in HISTORY_FILES:
             write_checked(self._filesystem, directory, name, self._history.content(name))

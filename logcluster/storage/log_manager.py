@@ -376,7 +376,7 @@ class LogManager:
             recovery_point=checkpoint.recovery_point,
             log_start_offset=checkpoint.log_start_offset,
             may_have_lost_unsynced=False,
-            has_start_marker=True,
+            has_markers=True,
         )
         open_for_trial = partial(
             PartitionLog.open,

@@ -50,10 +50,10 @@ from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.long_names import is_abbreviated
 from logcluster.storage.merging import finish_merge
+from logcluster.storage.offset_markers import GAPS, START, marked_offset, move_marker
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.rewriting import Rewriting
 from logcluster.storage.segment import DELETED_SUFFIX, LOG_SUFFIX, Segment
-from logcluster.storage.start_marker import PREFIX, marked_offset, move_marker
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +67,7 @@ class RecoveryContext:
         may_have_lost_unsynced: the machine may have lost power since then.
         may_be_in_cache_only: data may be in the page cache but not on disk, because a sync of the previous run failed.
             False only if the machine is known to have rebooted.
-        has_start_marker: the previous run maintained the `start_marker`, as releases before 0.14.0 do not.
+        has_markers: the previous run maintained the `offset_markers`, as releases before 0.14.0 do not.
     """
 
     recovery_point: int | None = 0
@@ -75,7 +75,7 @@ class RecoveryContext:
     is_clean: bool = False
     may_have_lost_unsynced: bool = True
     may_be_in_cache_only: bool = True
-    has_start_marker: bool = False
+    has_markers: bool = False
 
 
 @dataclass(slots=True)
@@ -91,6 +91,8 @@ class RecoveredLog:
     log_start_offset: int = 0
     log_end_offset: int = 0
     marked_offset: int = 0
+    gaps_end_offset: int = -1
+    """Of the marker; -1 if there is none."""
     scanned_bytes: int = 0
     cut_bytes: int = 0
     """Size of the torn tail that was cut off; zeros not counted."""
@@ -148,6 +150,7 @@ class LogRecovery:
             raise self._corrupt(
                 f"the log ends below its recovery point {self._context.recovery_point}", log.log_end_offset, 0
             )
+        self._correct_gaps_marker()
         failpoint("storage.recovery.before_epochs")
         self._finish_epochs()
         failpoint("storage.recovery.before_remove_snapshots")
@@ -179,7 +182,8 @@ class LogRecovery:
         bases = []
         names = self._filesystem.list(self._directory)
         self._log.snapshots = ProducerSnapshots(self._filesystem, self._directory, names)
-        self._log.marked_offset = marked_offset(names)
+        self._log.marked_offset = marked_offset(names, START)
+        self._log.gaps_end_offset = marked_offset(names, GAPS, default=-1)
         for name in names:
             if name.endswith((DELETED_SUFFIX, TEMPORARY_SUFFIX)):
                 self._filesystem.remove(join(self._directory, name))
@@ -193,14 +197,27 @@ class LogRecovery:
         if base_offset <= log.marked_offset:
             return
         start_offset = max(log.marked_offset, self._context.log_start_offset)
-        if self._context.has_start_marker and base_offset > start_offset:
+        if self._context.has_markers and base_offset > start_offset:
             problem = (
                 f"the segments below offset {base_offset} are missing (if no replica has them, stop the broker "
-                f"and rename {QUARANTINE_FILE} in the log's directory to {PREFIX}{base_offset})"
+                f"and rename {QUARANTINE_FILE} in the log's directory to {START}{base_offset})"
             )
             raise self._corrupt(problem, start_offset, 0)
-        move_marker(self._filesystem, self._directory, log.marked_offset, base_offset)
+        move_marker(self._filesystem, self._directory, START, log.marked_offset, base_offset)
         log.marked_offset, self._is_rewritten = base_offset, True
+
+    @property
+    def _gaps_limit(self) -> int:
+        """No batch after a gap may end above this offset. There is no limit without a maintained marker."""
+        marked = self._log.gaps_end_offset
+        return marked if marked >= 0 and self._context.has_markers else OFFSET_MAX
+
+    def _correct_gaps_marker(self) -> None:
+        """A marker that is missing, or beyond the log end, would not expose a raised offset in the last batch."""
+        log = self._log
+        if (log.metadata.has_gaps or log.gaps_end_offset >= 0) and self._gaps_limit > log.log_end_offset:
+            move_marker(self._filesystem, self._directory, GAPS, log.gaps_end_offset, log.log_end_offset)
+            log.gaps_end_offset, self._is_rewritten = log.log_end_offset, True
 
     def _read_epochs(self) -> LeaderEpochHistory | None:
         try:
@@ -276,6 +293,7 @@ class LogRecovery:
             expected_offset=segment.base_offset,
             verify=True,
             allow_gaps=self._log.metadata.has_gaps,
+            segment_end=following[0] if following else self._gaps_limit,
             epochs=self._epochs_from_file,
             epochs_below=OFFSET_MAX if self._context.is_clean else self._context.recovery_point or 0,
         )

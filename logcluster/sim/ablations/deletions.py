@@ -90,7 +90,7 @@ ABLATIONS: Final = (
         promise="P11",
         source="Ganesan et al., FAST 2017",
         expected=EARLY,
-        patch=Patch(Edit(LogRecovery._check_first_segment, "self._context.has_start_marker and", "False and")),
+        patch=Patch(Edit(LogRecovery._check_first_segment, "self._context.has_markers and", "False and")),
     ),
     Ablation(
         name="clean-stop-needs-all-logs",

@@ -30,8 +30,8 @@ from logcluster.storage.indexes import SparseIndex
 from logcluster.storage.inspection.files import Files, read_file, read_if_valid, read_small_file
 from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
 from logcluster.storage.merging import MERGE_FILE
+from logcluster.storage.offset_markers import START, keeps_markers, marked_offset
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX, segment_stem
-from logcluster.storage.start_marker import keeps_start_markers, marked_offset
 
 FINDINGS_PER_LOG_MAX: Final = 100
 
@@ -74,13 +74,13 @@ class Checkpoints:
         partitions: by directory name; None if the logs are outside a data directory, or the file is damaged.
         clean_broker_epoch: the epoch in which the broker shut down cleanly; None if it crashed or is running.
         has_rebooted: the machine may have lost unsynced writes since the broker started.
-        has_start_markers: see `RecoveryContext.has_start_marker`.
+        has_markers: see `RecoveryContext.has_markers`.
     """
 
     partitions: dict[str, PartitionCheckpoint] | None = None
     clean_broker_epoch: int | None = None
     has_rebooted: bool = False
-    has_start_markers: bool = False
+    has_markers: bool = False
 
     @classmethod
     def read(cls, files: Files, directory: str) -> Checkpoints:
@@ -94,7 +94,7 @@ class Checkpoints:
             content and {name: PartitionCheckpoint(*values) for name, values in content["partitions"].items()},
             marker.get("broker_epoch"),
             not files.boot_id() or boot.get("boot_id") != files.boot_id(),
-            keeps_start_markers(boot),
+            keeps_markers(boot),
         )
 
     def of(self, directory: str) -> PartitionCheckpoint | None:
@@ -146,7 +146,7 @@ class _LogCheck:
         self._has_rebooted = checkpoints.has_rebooted
         checkpoint = checkpoints.of(directory)
         self._recovery_point = 0 if checkpoint is None else checkpoint.recovery_point
-        self._start_offset = checkpoint.log_start_offset if checkpoint and checkpoints.has_start_markers else OFFSET_MAX
+        self._start_offset = checkpoint.log_start_offset if checkpoint and checkpoints.has_markers else OFFSET_MAX
         is_all_synced = checkpoint is None or checkpoints.clean_broker_epoch is not None
         self._synced_below = OFFSET_MAX if is_all_synced else self._recovery_point
         self._is_contiguous = True
@@ -166,7 +166,7 @@ class _LogCheck:
             return self._result
         try:
             bases = self._list_segments()
-            start_offset = max(self._start_offset, marked_offset(self._files.list(self._directory)))
+            start_offset = max(self._start_offset, marked_offset(self._files.list(self._directory), START))
         except FileNotFoundError:
             return self._result  # the topic was deleted meanwhile
         if bases and bases[0] > start_offset:

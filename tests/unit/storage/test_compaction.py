@@ -17,6 +17,8 @@ from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.runtime.failpoints import CrashNow, install
+from logcluster.storage import log_files
+from logcluster.storage.checkpoints import BOOT_FILE, write_checked
 from logcluster.storage.compaction import CompactionPass, Turn
 from logcluster.storage.log_read import read_segments
 
@@ -438,7 +440,7 @@ def test_a_pass_notices_a_last_batch_with_a_wrong_offset(compacted: Compacted, s
 def test_readers_notice_a_batch_beyond_its_compacted_segment(compacted: Compacted, shift: int, reader: str) -> None:
     offset = shift_last_batch(compacted, shift)
     log, segments = compacted.log, compacted.log._segments.segments
-    with pytest.raises(CorruptLog, match="beyond its segment"):
+    with pytest.raises(CorruptLog, match="follows a gap, but gaps end before"):
         if reader == "scan":
             segments[0].find_batch(offset, log.leader_epochs)
         else:
@@ -546,3 +548,96 @@ def test_memory_serves_nothing_that_compaction_removed_at_any_turn(compacted: Co
             assert cached is None or cached.data == log.read(offset, size_bytes_max=1, end_offset=40).data
     assert compaction.progress.removed_records
     assert log.read_tail(compaction.progress.end_offset, size_bytes_max=1, end_offset=40) is not None
+
+
+def raise_last_offset(storage: Any, segment: Any, shift: int) -> None:
+    with closing(segment.open_for_read()) as file:
+        *_, (position, header) = segment.scan(file)
+    with closing(storage.disk.open(segment.path)) as file:
+        file.write_at(position, (header.base_offset + shift).to_bytes(8, "big"))
+        file.sync()
+
+
+@pytest.mark.parametrize("shift", [1, 2**35])
+@pytest.mark.parametrize("history", ["compacted", "replicated", "truncated", "emptied", "upgraded"])
+def test_recovery_notices_a_raised_offset_in_the_last_batch(compacted, batch, history, shift):
+    storage = compacted.storage
+    compacted.fill(40)
+    compacted.compact()
+    if history == "replicated":
+        compacted.log.append(batch(50) + batch(60), allow_gap=True)
+    elif history == "truncated":
+        compacted.log.append(batch(50), allow_gap=True)
+        compacted.log.truncate_to(39)
+    elif history == "emptied":
+        compacted.log.truncate_fully_and_start_at(0)
+        compacted.fill(2)
+    elif history == "upgraded":
+        storage.kill()
+        storage.disk.remove(gap_marker(storage))
+        storage.open()
+    compacted.log.flush()
+    raise_last_offset(storage, compacted.log._segments.active, shift)
+    storage.kill()
+    assert storage.open().quarantined
+
+
+def test_recovery_notices_a_closed_segment_that_overlaps_the_next(storage, batch):
+    for offset in range(10, 300, 10):
+        storage.log.append(batch(offset), allow_gap=True)
+    storage.log.flush()
+    first = storage.log._segments.segments[0]
+    raise_last_offset(storage, first, 1)
+    storage.disk.remove(first.index_path)
+    storage.lose_power()
+    storage.open()
+    assert storage.log.log_end_offset == first.next_offset - 10, "the damaged batch is cut, and fetched again"
+
+
+@pytest.mark.parametrize("crash", ["kill", "lose_power"])
+def test_a_log_that_ends_after_a_gap_is_recovered_whole(compacted, batch, crash):
+    storage = compacted.storage
+    compacted.fill(40)
+    compacted.compact()
+    for offset in range(50, 130, 10):
+        compacted.log.append(batch(offset), allow_gap=True)
+        expected = storage.read_all()
+        if crash == "kill":
+            storage.kill()
+        else:
+            compacted.log.flush()
+            storage.lose_power(seed=offset)
+        storage.open()
+        assert storage.read_all() == expected
+
+
+def test_a_gap_marker_that_an_older_release_did_not_move_is_ignored(compacted, batch):
+    storage = compacted.storage
+    compacted.fill(40)
+    compacted.compact()
+    outdated = gap_marker(storage)
+    compacted.log.append(batch(50), allow_gap=True)
+    expected = storage.read_all()
+    storage.kill()
+    storage.disk.rename(gap_marker(storage), outdated)
+    write_checked(storage.disk, storage.root, BOOT_FILE, {"boot_id": storage.disk.boot_id()})
+    for _ in range(2):
+        storage.open()
+        assert storage.read_all() == expected
+        storage.kill()
+
+
+def test_a_pass_waits_while_the_disk_has_no_room_for_the_gap_marker(compacted, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    compacted.fill(40)
+    with monkeypatch.context() as patch:
+        patch.setattr(log_files, "move_marker", refuse)
+        assert compacted.begin() is None
+    compacted.compact()
+
+
+def gap_marker(storage: Any) -> str:
+    (name,) = [name for name in storage.disk.list(storage.directory) if name.startswith("gaps-")]
+    return f"{storage.directory}/{name}"
