@@ -14,7 +14,7 @@ from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition, UnsupportedVersion
 from logcluster.model.routing.entries import RESOURCE_PREFIXES, Definitions
 from logcluster.model.routing.holding import (
-    holding_queues,
+    all_queues,
     holding_topic,
 )
 from logcluster.runtime.window import for_each
@@ -59,7 +59,7 @@ async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions)
 
 async def _senders(admin: Admin, present: DefinitionListing, topics: Set[str]) -> dict[str, str]:
     """A queue that is replaced is missing for a moment, and AMQP confirms and drops messages for a missing queue."""
-    queues = [*present.queues, *holding_queues(present)]
+    queues = all_queues(present)
     replaced = [queue for queue in queues if queue.topic in topics]
     found: dict[str, str] = {}
     if present.is_partial:

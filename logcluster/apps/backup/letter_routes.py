@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 
@@ -24,8 +24,10 @@ from logcluster.model.routing.entries import (
     resource_name,
 )
 from logcluster.model.routing.holding import (
+    all_queues,
     holding_queues,
     is_holding,
+    queue_topics,
 )
 from logcluster.model.routing.letter_paths import queues_on
 from logcluster.wire.queue_records import QueueRecordCodec
@@ -96,7 +98,9 @@ async def missing_targets(
 
     The bindings do not show these routes, because a letter keeps the targets that it had when it was routed.
     """
-    hosts = {queue.topic: queue.virtual_host for queue in _all_queues(copied)}
+    hosts = {queue.topic: queue.virtual_host for queue in all_queues(copied)}
+    if not hosts:
+        return {}
     existing = queue_topics(copied) | queue_topics(present)
     missing: dict[str, set[str]] = {}
     async for record in sections.read_records(read_section, sections.QUEUES, QueueRecordCodec()):
@@ -105,15 +109,6 @@ async def missing_targets(
             for topic in targets - existing:
                 missing.setdefault(source, set()).add(topic)
     return missing
-
-
-def queue_topics(definitions: Definitions) -> set[str]:
-    """The topics of the queues, including those that hold delayed messages."""
-    return {queue.topic for queue in _all_queues(definitions)}
-
-
-def _all_queues(definitions: Definitions) -> Iterable[NamedQueue]:
-    return (*definitions.queues, *holding_queues(definitions))
 
 
 def _remedy(lacking: list[str], restored: Definitions) -> str:

@@ -47,8 +47,8 @@ from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import Definitions
 from logcluster.model.routing.holding import (
-    holding_queues,
     is_holding_topic,
+    queue_topics,
 )
 from logcluster.runtime.window import Window, for_each
 from logcluster.wire.gen.logcluster.v1.cloud_queues_pb2 import CloudQueueDefinition
@@ -339,7 +339,7 @@ class _Restore:
         if sections.DEFINITIONS not in self._manifest.sections:
             return Definitions()
         saved = await read_definitions(self._read_section)
-        names = self._unrenamed(targets, {queue.topic for queue in (*saved.queues, *holding_queues(saved))}, "AMQP")
+        names = self._unrenamed(targets, queue_topics(saved), "AMQP")
         restored = with_topics(saved, names, with_all_exchanges=is_whole_cluster)
         self._warnings += omitted_delays(restored, names)
         filled = {target.name for target in targets if has_records(target.source) or is_holding_topic(target.name)}

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from logcluster.apps.backup.cut import take_cut
 from logcluster.apps.backup.expiry import listed
-from logcluster.apps.backup.letter_routes import LetterRoutes, missing_targets, queue_topics
+from logcluster.apps.backup.letter_routes import LetterRoutes, missing_targets
 from logcluster.apps.backup.policy_checks import find_unstorable
 from logcluster.apps.backup.state import mqtt, sections
 from logcluster.apps.backup.state.definitions import read_definitions
@@ -26,6 +26,7 @@ from logcluster.core.mqtt import records
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.model.routing.holding import (
     holding_queues,
+    queue_topics,
 )
 from logcluster.wire.mqtt_records import decode_record
 from logcluster.wire.schedule_records import ScheduleRecordCodec

@@ -25,7 +25,7 @@ from logcluster.model.routing.entries import (
     resource_name,
 )
 from logcluster.model.routing.holding import (
-    holding_queues,
+    all_queues,
 )
 from logcluster.model.routing.table_json import table_to_json
 
@@ -111,7 +111,7 @@ class RoutingRequests:
         self._access.check(caller, Operation.ALTER_CLUSTER)
         await self._catalog.ready()
         found = self._catalog.view.definitions(name)
-        for queue in (*found.queues, *holding_queues(found)):
+        for queue in all_queues(found):
             if queue.owner is None:
                 self._access.check(caller, Operation.DELETE_TOPIC, queue.topic)
         with audited(caller, "delete_virtual_host", name):

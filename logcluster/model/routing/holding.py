@@ -56,6 +56,16 @@ def holding_queues(definitions: Definitions) -> list[NamedQueue]:
     return [holding_queue(exchange) for exchange in definitions.exchanges if exchange.type == DELAYED_MESSAGE]
 
 
+def all_queues(definitions: Definitions) -> list[NamedQueue]:
+    """Return the declared queues and the holding queues."""
+    return [*definitions.queues, *holding_queues(definitions)]
+
+
+def queue_topics(definitions: Definitions) -> set[str]:
+    """Return the topics of the declared queues and the holding queues."""
+    return {queue.topic for queue in all_queues(definitions)}
+
+
 def governing_resource(topic: str) -> str:
     """Return the name whose ACLs apply to a topic or group. For a holding queue, that is its exchange."""
     return topic.removesuffix(HOLDING_SUFFIX) if is_holding_topic(topic) else topic
