@@ -2,6 +2,7 @@
 
 The checksum of a batch does not cover its base offset, length or leader epoch. A stored batch is therefore valid if its
 checksum matches, it starts where the previous one ended, and its leader epoch agrees with the log's epoch history.
+After a gap, the previous batch says too little, so the batch must also end before the next one starts.
 
 A scan stops at the first bytes that are not the expected batch, and records why. `recovery` decides whether that is the
 end of the log, a torn tail or damage; `find_batch_after` checks for it whether a valid batch follows.
@@ -27,6 +28,7 @@ CHUNK_SIZE_BYTES: Final = 1 * MIB
 OFFSET_MAX: Final = 2**63 - 1
 _LOCATION: Final = struct.Struct(">qi11xi")
 """Base offset and length, then (after epoch, magic, checksum and attributes) the last offset delta."""
+_BASE_OFFSET: Final = struct.Struct(">q")
 _PREFIX_SIZE_BYTES: Final = 12
 _ATTRIBUTES: Final = struct.Struct(">8xi9xh")
 """Length and attributes."""
@@ -118,6 +120,30 @@ def misplacement(
     return f"found offset {base_offset}, expected {expected_offset}"
 
 
+def overlap(
+    header: BatchHeader, expected_offset: int, file: File, *, position: int, end_position: int, data: memoryview
+) -> str | None:
+    """Return the problem if a batch that follows a gap reaches into the next one.
+
+    The next batch would be found out of order, but only after this one had been served or kept in its place.
+
+    Args:
+        position: of the batch in the file.
+        data: what has been read from `position` on.
+    """
+    size_bytes = header.size_bytes
+    if header.base_offset == expected_offset or position + size_bytes + HEADER_SIZE_BYTES > end_position:
+        return None
+    field = data[size_bytes : size_bytes + _BASE_OFFSET.size].tobytes()
+    if len(field) < _BASE_OFFSET.size:
+        field = file.read_at(position + size_bytes, _BASE_OFFSET.size)
+    following = int.from_bytes(field, "big")
+    # Anything lower is wrong wherever this batch belongs, such as the zeros of a torn write.
+    if expected_offset + header.last_offset_delta < following < header.next_offset:
+        return f"offset {header.base_offset} follows a gap, and overlaps the next batch at offset {following}"
+    return None
+
+
 def wrong_epoch(header: BatchHeader, epochs: LeaderEpochHistory) -> str | None:
     """What the history says against the leader epoch of a batch whose checksum was right; None when nothing.
 
@@ -151,14 +177,20 @@ def pass_sound(
         following = position + _PREFIX_SIZE_BYTES + length
         next_offset = base_offset + last_offset_delta + 1
         if (
-            (base_offset != expected_offset and not (allow_gaps and base_offset > expected_offset))
-            or next_offset > end_offset
+            next_offset > end_offset
             or leader_epoch != epoch
             or magic != MAGIC
             or not 0 <= count <= last_offset_delta + 1
             or last_offset_delta < 0
             or not position + HEADER_SIZE_BYTES <= following <= end_position
             or crc32c(data[position + ATTRIBUTES_POSITION : following]) != crc
+        ):
+            break
+        if base_offset != expected_offset and not (
+            allow_gaps
+            and base_offset > expected_offset
+            and following <= last_position
+            and next_offset <= _BASE_OFFSET.unpack_from(data, following)[0]
         ):
             break
         position, expected_offset = following, next_offset
@@ -265,6 +297,15 @@ class BatchScan:
         allow_gaps = self._allow_gaps and not self._is_indexed
         problem = misplacement(header, self.expected_offset, allow_gaps=allow_gaps, segment_end=self._segment_end)
         self._is_indexed = False
+        if problem is None and allow_gaps:
+            problem = overlap(
+                header,
+                self.expected_offset,
+                self._file,
+                position=self.position,
+                end_position=self._end_position,
+                data=chunk[position:],
+            )
         if problem is None and self._epochs is not None and header.base_offset < self._epochs_below:
             problem = wrong_epoch(header, self._epochs)
         return problem

@@ -19,7 +19,7 @@ from logcluster.record.control import ControlRecord
 from logcluster.record.steps import DecodedRecord
 from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
 from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
-from logcluster.storage.batch_scan import LogRead, misplacement, pass_sound, wrong_epoch
+from logcluster.storage.batch_scan import LogRead, misplacement, overlap, pass_sound, wrong_epoch
 from logcluster.storage.filesystem import File
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
@@ -91,7 +91,9 @@ def _read_segment(
             cursor = 0
             header, chunk = _read_batch(segment, file, position, end_position, size_bytes_max)
         is_wanted = header.next_offset > start_offset
-        problem = misplacement(header, expected, allow_gaps=allow_gaps, segment_end=segment_end)
+        problem = misplacement(header, expected, allow_gaps=allow_gaps, segment_end=segment_end) or overlap(
+            header, expected, file, position=position + cursor, end_position=end_position, data=chunk[cursor:]
+        )
         if is_wanted:
             problem = _damage(chunk, cursor, header) or problem or wrong_epoch(header, epochs)
         if problem is not None:

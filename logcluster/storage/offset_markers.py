@@ -4,7 +4,8 @@ A checkpoint cannot do that, because it lags behind the segments. A marker is re
 
     start-OFFSET    The log has deleted its segments below the offset. Any others that are missing were lost.
     gaps-OFFSET     No batch that follows a gap ends above the offset. Nothing else exposes a raised base offset in the
-                    last batch of a compacted log, because no checksum covers it.
+                    last batch of a compacted log, because no checksum covers it. The marker also shows that the log
+                    has gaps before the partition's metadata file does.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from logcluster.storage.batch_scan import OFFSET_MAX
 from logcluster.storage.filesystem import Filesystem, join
 
 START: Final = "start-"
@@ -27,6 +29,11 @@ def marked_offset(names: Iterable[str], prefix: str, default: int = 0) -> int:
     """The offset of a marker among the files of a partition directory, or `default` if there is none."""
     suffixes = [name.removeprefix(prefix) for name in names if name.startswith(prefix)]
     return max([int(suffix) for suffix in suffixes if suffix.isdecimal()], default=default)
+
+
+def gaps_limit(marked: int, *, has_markers: bool) -> int:
+    """No batch after a gap may end above this offset. There is no limit without a maintained marker (-1)."""
+    return marked if marked >= 0 and has_markers else OFFSET_MAX
 
 
 def move_marker(filesystem: Filesystem, directory: str, prefix: str, old_offset: int, offset: int) -> None:

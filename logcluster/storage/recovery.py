@@ -50,7 +50,7 @@ from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.long_names import is_abbreviated
 from logcluster.storage.merging import finish_merge
-from logcluster.storage.offset_markers import GAPS, START, marked_offset, move_marker
+from logcluster.storage.offset_markers import GAPS, START, gaps_limit, marked_offset, move_marker
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.rewriting import Rewriting
 from logcluster.storage.segment import DELETED_SUFFIX, LOG_SUFFIX, Segment
@@ -184,6 +184,9 @@ class LogRecovery:
         self._log.snapshots = ProducerSnapshots(self._filesystem, self._directory, names)
         self._log.marked_offset = marked_offset(names, START)
         self._log.gaps_end_offset = marked_offset(names, GAPS, default=-1)
+        if self._log.gaps_end_offset >= 0 and not self._log.metadata.has_gaps:
+            self._log.metadata = replace(self._log.metadata, has_gaps=True)
+            self._log.stale_files[PARTITION_METADATA_FILE] = None
         for name in names:
             if name.endswith((DELETED_SUFFIX, TEMPORARY_SUFFIX)):
                 self._filesystem.remove(join(self._directory, name))
@@ -208,14 +211,12 @@ class LogRecovery:
 
     @property
     def _gaps_limit(self) -> int:
-        """No batch after a gap may end above this offset. There is no limit without a maintained marker."""
-        marked = self._log.gaps_end_offset
-        return marked if marked >= 0 and self._context.has_markers else OFFSET_MAX
+        return gaps_limit(self._log.gaps_end_offset, has_markers=self._context.has_markers)
 
     def _correct_gaps_marker(self) -> None:
         """A marker that is missing, or beyond the log end, would not expose a raised offset in the last batch."""
         log = self._log
-        if (log.metadata.has_gaps or log.gaps_end_offset >= 0) and self._gaps_limit > log.log_end_offset:
+        if log.metadata.has_gaps and self._gaps_limit > log.log_end_offset:
             move_marker(self._filesystem, self._directory, GAPS, log.gaps_end_offset, log.log_end_offset)
             log.gaps_end_offset, self._is_rewritten = log.log_end_offset, True
 

@@ -7,7 +7,7 @@ log with problems is therefore checked twice, and only problems that both checks
 from __future__ import annotations
 
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final
@@ -30,7 +30,7 @@ from logcluster.storage.indexes import SparseIndex
 from logcluster.storage.inspection.files import Files, read_file, read_if_valid, read_small_file
 from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
 from logcluster.storage.merging import MERGE_FILE
-from logcluster.storage.offset_markers import START, keeps_markers, marked_offset
+from logcluster.storage.offset_markers import GAPS, START, gaps_limit, keeps_markers, marked_offset
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX, segment_stem
 
 FINDINGS_PER_LOG_MAX: Final = 100
@@ -154,6 +154,11 @@ class _LogCheck:
         """Where the previous segment ended; None if that is unknown."""
         metadata = self._read_derived(PARTITION_METADATA_FILE)
         self._has_gaps = bool(metadata["has_gaps"]) if metadata else bool(self._result.findings) or checkpoint is None
+        gaps_end_offset = -1
+        with suppress(FileNotFoundError):  # the topic was deleted meanwhile
+            gaps_end_offset = marked_offset(files.list(directory), GAPS, default=-1)
+        self._has_gaps |= gaps_end_offset >= 0
+        self._gaps_limit = gaps_limit(gaps_end_offset, has_markers=checkpoint is not None and checkpoints.has_markers)
         epochs = self._read_derived(LEADER_EPOCHS_FILE)
         self._stored_epochs = None if epochs is None else LeaderEpochHistory(epochs["entries"])
         self._epochs_below = self._recovery_point
@@ -244,6 +249,7 @@ class _LogCheck:
             file,
             base_offset=base_offset or 0,
             allow_gaps=self._has_gaps or base_offset is None,
+            segment_end=self._gaps_limit,
             epochs=self._stored_epochs,
             epochs_below=self._epochs_below,
         ):

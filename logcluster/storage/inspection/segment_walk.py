@@ -46,13 +46,14 @@ def walk_segment(
     *,
     base_offset: int = 0,
     allow_gaps: bool = True,
+    segment_end: int = OFFSET_MAX,
     epochs: LeaderEpochHistory | None = None,
     epochs_below: int = OFFSET_MAX,
 ) -> Iterator[ValidBatch | InvalidRange]:
     """Yield the contents of a segment up to its current size, without the preallocated zeros at its end.
 
     Args:
-        epochs, epochs_below: as in `BatchScan`.
+        segment_end, epochs, epochs_below: as in `BatchScan`.
     """
     size_bytes = file.size()
     position, offset = 0, base_offset
@@ -65,6 +66,7 @@ def walk_segment(
             expected_offset=offset,
             verify=True,
             allow_gaps=allow_gaps,
+            segment_end=segment_end,
             epochs=epochs,
             epochs_below=epochs_below,
         )

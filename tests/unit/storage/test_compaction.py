@@ -20,6 +20,7 @@ from logcluster.runtime.failpoints import CrashNow, install
 from logcluster.storage import log_files
 from logcluster.storage.checkpoints import BOOT_FILE, write_checked
 from logcluster.storage.compaction import CompactionPass, Turn
+from logcluster.storage.inspection.log_check import Checkpoints, check_log
 from logcluster.storage.log_read import read_segments
 
 ALWAYS = CompactionPolicy(min_cleanable_dirty_ratio=0.0)
@@ -550,9 +551,9 @@ def test_memory_serves_nothing_that_compaction_removed_at_any_turn(compacted: Co
     assert log.read_tail(compaction.progress.end_offset, size_bytes_max=1, end_offset=40) is not None
 
 
-def raise_last_offset(storage: Any, segment: Any, shift: int) -> None:
+def raise_offset(storage: Any, segment: Any, shift: int, *, number: int = -1) -> None:
     with closing(segment.open_for_read()) as file:
-        *_, (position, header) = segment.scan(file)
+        position, header = list(segment.scan(file))[number]
     with closing(storage.disk.open(segment.path)) as file:
         file.write_at(position, (header.base_offset + shift).to_bytes(8, "big"))
         file.sync()
@@ -577,9 +578,79 @@ def test_recovery_notices_a_raised_offset_in_the_last_batch(compacted, batch, hi
         storage.disk.remove(gap_marker(storage))
         storage.open()
     compacted.log.flush()
-    raise_last_offset(storage, compacted.log._segments.active, shift)
+    raise_offset(storage, compacted.log._segments.active, shift)
+    storage.kill()
+    assert findings(storage)
+    assert storage.open().quarantined
+
+
+@pytest.mark.parametrize("is_checkpointed", [False, True])
+def test_recovery_does_not_cut_the_batch_that_a_raised_one_overlaps(storage, batch, is_checkpointed):
+    storage.log.append(batch(10) + batch(12) + batch(14), allow_gap=True)
+    storage.log.high_watermark = storage.log.flush()
+    if is_checkpointed:
+        storage.manager.checkpoint()
+    raise_offset(storage, storage.log._segments.active, 1, number=1)
     storage.kill()
     assert storage.open().quarantined
+
+
+@pytest.mark.parametrize("size_bytes_max", [1, 2**20])
+@pytest.mark.parametrize("value_size_bytes", [10, 2**21])
+@pytest.mark.parametrize("end_offset", [13, 14])
+def test_no_reader_gets_a_batch_that_overlaps_the_next(storage, size_bytes_max, value_size_bytes, end_offset):
+    values = {10: b"", 11: bytes(value_size_bytes), 12: b"", 13: b""}
+    batches = [stamp(build_batch([(1, b"k", values[at], [])]), base_offset=at, leader_epoch=0) for at in values]
+    storage.log.append(b"".join(batches), allow_gap=True)
+    segment, epochs = storage.log._segments.active, storage.log.leader_epochs
+    raise_offset(storage, segment, 1, number=1)
+    with pytest.raises(CorruptLog, match="overlaps the next batch"):
+        segment.find_batch(11, epochs)
+    for offset in (10, 11):
+        with pytest.raises(CorruptLog, match="overlaps the next batch"):
+            while offset < end_offset:
+                read = read_segments(
+                    [segment], offset, size_bytes_max=size_bytes_max, end_offset=end_offset, epochs=epochs
+                )
+                assert read.data == batches[0]
+                offset = read.next_offset
+
+
+STARTS = [3, 5, 7, 12, 14, 19, 21, 23, 25, 27, 29, 31, 34, 36]
+"""Of batches with two records each, in several segments."""
+MOVES_ONTO_OTHER_RECORDS = [
+    (number, shift)
+    for number, start in enumerate(STARTS)
+    for shift in (-2, -1, 1, 2, 4, 2**35)
+    if not [-2, *STARTS][number] + 2 <= start + shift <= [*STARTS, STARTS[-1] + 2][number + 1] - 2
+]
+
+
+@pytest.mark.parametrize("stop", ["none", "clean", "kill", "lose_power"])
+@pytest.mark.parametrize(("number", "shift"), MOVES_ONTO_OTHER_RECORDS)
+def test_a_batch_that_moved_onto_other_records_is_never_served(storage, batch, number, shift, stop):
+    batches = [batch(start) for start in STARTS]
+    for data in batches:
+        storage.log.append(data, allow_gap=True)
+    storage.log.high_watermark = storage.log.flush()
+    storage.manager.checkpoint()
+    segment = next(one for one in storage.log._segments.segments if one.next_offset > STARTS[number])
+    raise_offset(storage, segment, shift, number=number - sum(start < segment.base_offset for start in STARTS))
+    if stop == "clean":
+        storage.manager.close(clean=True, broker_epoch=1)
+    elif stop != "none":
+        getattr(storage, stop)()
+    if stop != "none" and storage.open().quarantined:
+        return
+    log, offset = storage.log, 0
+    log.append(batch(STARTS[-1] + 2))
+    with pytest.raises(CorruptLog):
+        for data in batches:
+            read = read_segments(
+                log._segments.segments, offset, size_bytes_max=1, end_offset=99, epochs=log.leader_epochs
+            )
+            assert read.data == data
+            offset = read.next_offset
 
 
 def test_recovery_notices_a_closed_segment_that_overlaps_the_next(storage, batch):
@@ -587,7 +658,7 @@ def test_recovery_notices_a_closed_segment_that_overlaps_the_next(storage, batch
         storage.log.append(batch(offset), allow_gap=True)
     storage.log.flush()
     first = storage.log._segments.segments[0]
-    raise_last_offset(storage, first, 1)
+    raise_offset(storage, first, 1)
     storage.disk.remove(first.index_path)
     storage.lose_power()
     storage.open()
@@ -609,6 +680,22 @@ def test_a_log_that_ends_after_a_gap_is_recovered_whole(compacted, batch, crash)
             storage.lose_power(seed=offset)
         storage.open()
         assert storage.read_all() == expected
+
+
+def test_a_kill_before_the_first_gap_is_flushed_is_not_damage(storage, batch):
+    storage.log.append(batch(0))
+    storage.log.flush()
+    storage.log.append(batch(10) + batch(20), allow_gap=True)
+    expected = storage.read_all() + batch(22)
+    storage.kill()
+    assert not findings(storage)
+    assert not storage.open().quarantined
+    storage.log.append(batch(22))
+    storage.log.flush()
+    storage.lose_power()
+    storage.disk.remove(gap_marker(storage))
+    storage.open()
+    assert storage.read_all() == expected, "the partition's metadata has caught up"
 
 
 def test_a_gap_marker_that_an_older_release_did_not_move_is_ignored(compacted, batch):
@@ -636,6 +723,10 @@ def test_a_pass_waits_while_the_disk_has_no_room_for_the_gap_marker(compacted, m
         patch.setattr(log_files, "move_marker", refuse)
         assert compacted.begin() is None
     compacted.compact()
+
+
+def findings(storage: Any) -> list[Any]:
+    return check_log(storage.disk, storage.directory, Checkpoints.read(storage.disk, storage.root)).findings
 
 
 def gap_marker(storage: Any) -> str:
