@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptLog
-from logcluster.storage.batch_scan import OFFSET_MAX
+from logcluster.storage.batch_scan import OFFSET_MAX, find_batch_after
 from logcluster.storage.checkpoints import (
     BOOT_FILE,
     CHECKPOINT_FILE,
@@ -136,6 +136,14 @@ def check_log(
     return second
 
 
+def _has_valid_batch(file: File, invalid: InvalidRange) -> bool:
+    """Whether the range starts with a complete batch whose offset was raised. Recovery does not take that for torn."""
+    found = find_batch_after(
+        file, position=invalid.position, end_position=invalid.end_position, offset_min=invalid.offset + 1
+    )
+    return found is not None
+
+
 class _LogCheck:
     """One pass over a log."""
 
@@ -254,7 +262,8 @@ class _LogCheck:
             epochs_below=self._epochs_below,
         ):
             if isinstance(item, InvalidRange):
-                self._add_invalid(path, item, is_followed=item.next_offset is not None or not is_last)
+                is_followed = item.next_offset is not None or _has_valid_batch(file, item)
+                self._add_invalid(path, item, is_followed=is_followed or not is_last)
                 self._next_offset = item.next_offset
                 continue
             self._note_batch(path, item)

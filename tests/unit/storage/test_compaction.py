@@ -580,7 +580,7 @@ def test_recovery_notices_a_raised_offset_in_the_last_batch(compacted, batch, hi
     compacted.log.flush()
     raise_offset(storage, compacted.log._segments.active, shift)
     storage.kill()
-    assert findings(storage)
+    assert [finding.kind for finding in findings(storage)] == ["damaged_records"]
     assert storage.open().quarantined
 
 
