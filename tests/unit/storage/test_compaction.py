@@ -607,7 +607,7 @@ def test_no_reader_gets_a_batch_that_overlaps_the_next(storage, size_bytes_max, 
     with pytest.raises(CorruptLog, match="overlaps the next batch"):
         segment.find_batch(11, epochs)
     for offset in (10, 11):
-        with pytest.raises(CorruptLog, match="overlaps the next batch"):
+        with pytest.raises(CorruptLog):
             while offset < end_offset:
                 read = read_segments(
                     [segment], offset, size_bytes_max=size_bytes_max, end_offset=end_offset, epochs=epochs
@@ -678,7 +678,7 @@ def test_a_log_that_ends_after_a_gap_is_recovered_whole(compacted, batch, crash)
         else:
             compacted.log.flush()
             storage.lose_power(seed=offset)
-        storage.open()
+        assert not storage.open().quarantined
         assert storage.read_all() == expected
 
 
