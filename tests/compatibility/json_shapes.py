@@ -15,6 +15,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import traceback
 from collections.abc import Iterator
 from contextlib import chdir
 from pathlib import Path
@@ -219,6 +220,8 @@ def run(arguments: str, standard_input: str = "", *, fails: bool = False) -> str
                 code = 0
             except SystemExit as stop:
                 code = int(stop.code or 0)
+            except Exception:
+                traceback.print_exc()  # `os._exit` would hide it
             finally:
                 sys.stdout.flush()
                 os._exit(code)

@@ -1,4 +1,7 @@
-"""Connects to a Kafka cluster by the address that a user gives."""
+"""Connects to a Kafka cluster by the address that a user gives.
+
+Modules that need recent Kafka libraries are imported only after the versions have been checked.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,6 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from logcluster.apps.standby.kafka.connection import Connections
 from logcluster.apps.standby.kafka.properties import Security, load_security
 from logcluster.apps.standby.source import Source
 from logcluster.model.errors import InvalidConfig, LogClusterError
@@ -57,9 +59,11 @@ async def open_kafka_source(
 
 async def is_kafka(address: str) -> bool:
     """Whether one of the addresses answers Kafka's protocol. A listener with TLS is not recognized."""
-    async with aclosing(Connections(Security(), timeout_ms=_PROBE_TIMEOUT_MS)) as connections:
-        with suppress(InvalidConfig):
-            require_release("probing", "aiokafka", "0.13")  # earlier ones connect without a request
+    with suppress(InvalidConfig):
+        require_release("probing", "aiokafka", "0.13")
+        from logcluster.apps.standby.kafka.connection import Connections
+
+        async with aclosing(Connections(Security(), timeout_ms=_PROBE_TIMEOUT_MS)) as connections:
             for endpoint in _endpoints(address):
                 with suppress(LogClusterError):
                     await connections.connect(endpoint)
