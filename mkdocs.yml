@@ -60,6 +60,7 @@ nav:
       - Overview: index.md
       - installation.md
       - tutorial.md
+      - choosing.md
       - cli.md
       - console.md
       - promises.md
