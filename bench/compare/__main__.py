@@ -14,6 +14,7 @@ import os
 import platform
 import re
 import signal
+import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -25,6 +26,7 @@ from bench.compare.results import LABELS, SHAPES, Results
 from bench.compare.systems import SPREAD_SYSTEMS, SYSTEMS
 
 DOCS = installs.ROOT / "docs"
+MEASUREMENTS = installs.ROOT / "bench" / "measurements.toml"
 
 
 def absolute(text: str) -> Path:
@@ -44,7 +46,11 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--data", type=absolute, help="directory on the disk to measure (default: the cache)")
     add("--output", type=absolute, default="build/comparison", help="default: %(default)s")
     add("--redraw", action="store_true", help="use the JSON file in the output directory instead of measuring")
-    add("--publish", action="store_true", help="also update the manual, if the run is complete or with --redraw")
+    add(
+        "--publish",
+        action="store_true",
+        help="also record the run in bench/measurements.toml, if it is complete or with --redraw",
+    )
     for name, system in SYSTEMS.items():
         add(f"--{name}", type=absolute, metavar="PATH", help=system.path_help)
     options = parser.parse_args(arguments)
@@ -78,12 +84,18 @@ def machine(data: Path) -> str:
     )
 
 
+def commit() -> str:
+    """The commit of the checkout, or an empty string outside a repository."""
+    arguments = ["git", "-C", str(installs.ROOT), "describe", "--always", "--abbrev=8", "--dirty", "--exclude=*"]
+    return subprocess.run(arguments, capture_output=True, text=True, check=False).stdout.strip()
+
+
 def measure(options: argparse.Namespace, path: Path) -> None:
     data = options.data or options.cache
     for folder in (options.cache, options.output, data):
         folder.mkdir(parents=True, exist_ok=True)
     generator = installs.generator(options.cache)
-    results, found = Results(command(options), machine(data), is_spread=options.spread), {}
+    results, found = Results(command(options), machine(data), is_spread=options.spread, commit=commit()), {}
     for name in (name for name in SYSTEMS if name in options.systems):
         try:
             found[name], version = SYSTEMS[name].find(getattr(options, name), options.cache)
@@ -110,9 +122,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     charts.draw(results, options.output)
     is_complete = results.finished and not results.problems
     if options.publish and (is_complete or options.redraw):
-        page = DOCS / "reference" / "comparison.md"
-        page.write_text(tables.filled(page.read_text(), results))
+        MEASUREMENTS.write_text(tables.recorded(MEASUREMENTS.read_text(encoding="utf-8"), results), encoding="utf-8")
         charts.draw(results, DOCS / "images")
+        print("Recorded. Run scripts/generate-reference to update the manual.", file=sys.stderr)
     elif options.publish:
         print("The run is incomplete. To publish it anyway, use --redraw --publish.", file=sys.stderr)
     return 0 if is_complete else 1

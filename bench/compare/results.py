@@ -82,6 +82,7 @@ class Results:
     measurements: list[Measurement] = field(default_factory=list)
     finished: bool = False
     is_spread: bool = False
+    commit: str = ""
 
     def save(self, path: Path) -> None:
         """Replace the file atomically, so that an interrupted run keeps its measurements."""

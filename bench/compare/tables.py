@@ -1,10 +1,11 @@
-"""The results as Markdown."""
+"""The results as Markdown, and as an entry of bench/measurements.toml."""
 
 from __future__ import annotations
 
-import textwrap
+import json
+import re
 from collections.abc import Sequence
-from itertools import product
+from itertools import groupby, product
 
 from bench.compare.results import (
     CALLER_SIZE_BYTES,
@@ -24,8 +25,8 @@ from bench.compare.results import (
 from bench.ratios import rounded, table
 
 UNITS = "Thousand records per second (median and range), and CPU seconds per million (servers + client):"
-BEGIN, END = "<!-- results: begin -->", "<!-- results: end -->"
-SPREAD_MARKERS = "<!-- spread: begin -->", "<!-- spread: end -->"
+Part = str | list[str]
+"""A paragraph or a table row."""
 
 
 def _throughput_cells(rounds: Sequence[Measurement]) -> list[str]:
@@ -45,8 +46,12 @@ def _latency_cell(rounds: Sequence[Measurement]) -> str:
     return " / ".join("-" if value is None else rounded(value) for value in values)
 
 
-def _conditions(results: Results) -> str:
-    lines = [results.machine, ", ".join(f"{name} {version}" for name, version in results.versions.items())]
+def _build(results: Results) -> str:
+    return ", ".join(f"{name} {version}" for name, version in results.versions.items())
+
+
+def _remarks(results: Results) -> list[Part]:
+    lines = []
     if steps := results.measurements:
         cores = sum(one.other_cpu_s for one in steps) / sum(one.elapsed_s for one in steps)
         lines.append(f"Other processes and kernel threads used {cores:.2f} cores on average")
@@ -54,20 +59,20 @@ def _conditions(results: Results) -> str:
         share = sum(one.compiler_cpu_s for one in steps) / sum(one.server_cpu_s for one in steps)
         lines.append(f"After the warm-up, JIT compilation took {share:.0%} of Kafka's CPU time")
     lines += results.problems if results.finished else [*results.problems, "The run was interrupted"]
-    return "\n".join(textwrap.fill(f"- {line}.", 100, subsequent_indent="  ") for line in lines)
+    return [f"{line}." for line in lines]
 
 
-def _spread_parts(results: Results) -> list[str]:
+def _spread_parts(results: Results) -> list[Part]:
     rows = [
         [f"{shape}, {MODES[fsync]}", LABELS[name], *_throughput_cells(rounds), _latency_cell(rounds)]
         for fsync, shape, name in product(MODES, SHAPES, LABELS)
         if (rounds := [one for one in results.rounds(name, fsync, CALLER_SIZE_BYTES) if one.shape == shape])
     ]
-    return [UNITS, table(["Load", "System", "Rate", "CPU", f"{' / '.join(PER_MILLE)}, ms"], rows)]
+    return [UNITS, ["Load", "System", "Rate", "CPU", f"{' / '.join(PER_MILLE)}, ms"], *rows]
 
 
-def _one_log_parts(results: Results) -> list[str]:
-    parts = []
+def _one_log_parts(results: Results) -> list[Part]:
+    parts: list[Part] = []
     for fsync, mode in MODES.items():
         throughput = [
             [LABELS[name], *(cell for size in SIZES for cell in _throughput_cells(results.rounds(name, fsync, size)))]
@@ -83,24 +88,43 @@ def _one_log_parts(results: Results) -> list[str]:
         parts += [
             f"### Writing {mode}",
             UNITS,
-            table(["System", *(f"{size}, {what}" for size in SIZES.values() for what in ("rate", "CPU"))], throughput),
+            ["System", *(f"{size}, {what}" for size in SIZES.values() for what in ("rate", "CPU"))],
+            *throughput,
             f"Acknowledgement latency in milliseconds ({' / '.join(PER_MILLE)}):",
-            table(["System", *(f"{rate:,} records/s" for rate in results.rates)], latency),
+            ["System", *(f"{rate:,} records/s" for rate in results.rates)],
+            *latency,
         ]
     return parts
 
 
+def _parts(results: Results) -> list[Part]:
+    return [*_remarks(results), *(_spread_parts(results) if results.is_spread else _one_log_parts(results))]
+
+
 def markdown(results: Results) -> str:
     """The conditions of the run, and its tables."""
-    parts = _spread_parts(results) if results.is_spread else _one_log_parts(results)
-    return "\n\n".join([f"Measured with\n`{results.command}`:", _conditions(results), *parts]) + "\n"
+    blocks = [f"Measured with `{results.command}` on {results.machine}: {_build(results)}."]
+    for is_text, parts in groupby(_parts(results), key=lambda part: isinstance(part, str)):
+        first, *rest = parts
+        blocks += [first, *rest] if is_text else [table(first, rest)]
+    return "\n\n".join(blocks) + "\n"
 
 
-def filled(page: str, results: Results) -> str:
-    """The page with the results between the markers of their load."""
-    begin, end = SPREAD_MARKERS if results.is_spread else (BEGIN, END)
-    before, _, rest = page.partition(begin)
-    _, found, after = rest.partition(end)
-    if not found:
-        raise ValueError(f"the page must contain {begin} and then {end}")
-    return f"{before}{begin}\n\n{markdown(results)}\n{end}{after}"
+def recorded(measurements: str, results: Results) -> str:
+    """The text of bench/measurements.toml, with the results in the entry of their load."""
+    name = "comparison-spread" if results.is_spread else "comparison"
+    fields = {
+        "pages": ["docs/reference/comparison.md"],
+        "machine": results.machine,
+        "build": _build(results),
+        "command": results.command,
+        "commit": results.commit,
+    }
+    # JSON's strings and arrays are also TOML's.
+    lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in fields.items()]
+    lines += ["results = [", *(f"    {json.dumps(part, ensure_ascii=False)}," for part in _parts(results)), "]"]
+    entry = "\n".join([f"[{name}]", *lines])
+    text, count = re.subn(rf"^\[{name}\]$.*?^\]$", lambda _: entry, measurements, flags=re.DOTALL | re.MULTILINE)
+    if count != 1:
+        raise ValueError(f"the measurements must contain the entry [{name}]")
+    return text

@@ -1,10 +1,21 @@
-"""The generated sections of docs/reference match the code."""
+"""The generated sections of the README and the manual match the code and the measurements."""
+
+import re
 
 import pytest
 
-from scripts.reference import fill, generate, page_names, page_path, table
+from scripts.reference import ROOT, fill, generate, page_names, page_path, table
+from scripts.reference._measurements import DATA, load, render
 
 PAGE = "Intro.\n\n<!-- generated: a -->\nold\n<!-- end -->\n\nBy hand.\n"
+RUN = """
+[speed]
+machine = "2 cores"
+build = ""
+command = "bench/figures"
+commit = "1234abcd"
+results = [["Load", "Rate"], ["Small", "5/s"], "A  remark.", ["Other"], ["6"]]
+"""
 
 
 @pytest.mark.parametrize("name", page_names())
@@ -24,3 +35,40 @@ def test_a_section_or_marker_without_its_counterpart_is_an_error(sections):
 
 def test_a_cell_cannot_break_its_table():
     assert table(["x"], [["a|b\nc"]]) == "| x |\n|---|\n| a\\|b c |"
+
+
+def test_every_page_with_a_generated_section_has_a_generator():
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+    marked = {page for page in pages if "\n<!-- generated: " in page.read_text(encoding="utf-8")}
+    assert marked == set(map(page_path, page_names()))
+
+
+def test_a_run_is_shown_with_its_conditions():
+    assert render(load(RUN)["speed"]).split("\n\n") == [
+        "| Load | Rate |\n|---|---|\n| Small | 5/s |",
+        "A remark.",
+        "| Other |\n|---|\n| 6 |",
+        "*Command: `bench/figures`. Machine: 2 cores. Build: not recorded. Commit: `1234abcd`.*",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [('machine = "2 cores"', "", "machine"), ("build =", "bild =", "bild"), (', "5/s"', "", "must have 2 cells")],
+)
+def test_an_incomplete_run_is_refused_by_name(old, new, message):
+    with pytest.raises(ValueError, match=rf"\[speed\].*{message}"):
+        load(RUN.replace(old, new))
+
+
+def test_the_programs_that_measurements_name_exist():
+    named = set(re.findall(r"\bbench[./][\w./]*\w", DATA.read_text(encoding="utf-8")))
+    paths = [ROOT / (name if "/" in name else name.replace(".", "/")) for name in named]
+    assert len(paths) > 20
+    assert [path for path in paths if not path.exists() and not path.with_suffix(".py").exists()] == []
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/reference/benchmarks.md", "docs/reference/comparison.md"])
+def test_no_result_is_written_by_hand(page):
+    by_hand = re.sub(r"<!-- generated: .*?<!-- end -->", "", (ROOT / page).read_text(encoding="utf-8"), flags=re.DOTALL)
+    assert re.findall(r"\d\s(?:µs|MB/s|records/s|per second)", by_hand) == []

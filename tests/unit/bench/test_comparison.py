@@ -17,11 +17,12 @@ import pytest
 from bench.compare import __main__ as program, charts, installs, rounds, tables
 from bench.compare.results import Measurement, Results, percentile_ms
 from bench.compare.systems import SYSTEMS, Client, Servers, System
+from scripts.reference import _measurements
 
 pytestmark = pytest.mark.medium
 
 FAST = Measurement("redis", False, 100, 1000, 1, 10_000, 1000, True, [[500, 10_000]], 10, 2, 1, 0, 0)
-PAGE = f"before\n{tables.BEGIN}\nstale\n{tables.END}\nafter\n"
+DATA = _measurements.DATA.read_text()
 # Acknowledges ten records in each step, and stores at most as many as its argument says.
 GENERATOR = """
 import json, sys
@@ -73,12 +74,16 @@ def test_rounds_alternate_and_a_server_setting_gets_a_new_cluster() -> None:
     ]
 
 
-def test_only_the_text_between_the_markers_is_replaced() -> None:
-    results = Results("", "", measurements=[FAST])
-    page = tables.filled(PAGE, results)
-    assert page == PAGE.replace("stale", f"\n{tables.markdown(results)}") == tables.filled(page, results)
+def test_only_the_entry_of_the_load_is_replaced() -> None:
+    results = Results("run", "machine", problems=['a "b" \\1'], measurements=[FAST], commit="1234abcd")
+    text = tables.recorded(DATA, results)
+    assert tables.recorded(text, results) == text
+    before, after = _measurements.load(DATA), _measurements.load(text)
+    assert [name for name in before if before[name] != after[name]] == ["comparison"]
+    shown = _measurements.render(after["comparison"])
+    assert 'a "b" \\1.' in shown and "| Redis Streams | 0.50 / 0.50 / 0.50 |" in shown and "`1234abcd`" in shown
     with pytest.raises(ValueError, match="must contain"):
-        tables.filled(tables.END + tables.BEGIN, results)
+        tables.recorded("", results)
 
 
 def test_the_plain_build_cannot_pass_for_the_image(tmp_path: Path) -> None:
@@ -93,39 +98,39 @@ def fake_system(name: str, capacity: int) -> System:
 
 @pytest.fixture
 def compare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Runs the command with a Redis that loses records and a NATS that does not. Returns exit code, results, page."""
+    """Runs the command with a Redis that loses records and a NATS that does not. Returns exit code, results, data."""
     monkeypatch.setitem(SYSTEMS, "redis", fake_system("redis", 29))
     monkeypatch.setitem(SYSTEMS, "nats", fake_system("nats", 1000))
     monkeypatch.setattr(installs, "generator", lambda _: sys.executable)
     monkeypatch.setattr(os, "sync", lambda: None)
     monkeypatch.setattr(program, "DOCS", tmp_path)
-    for name in ("reference", "images"):
-        (tmp_path / name).mkdir()
-    page = tmp_path / "reference/comparison.md"
-    page.write_text(PAGE)
+    (tmp_path / "images").mkdir()
+    data = tmp_path / "measurements.toml"
+    monkeypatch.setattr(program, "MEASUREMENTS", data)
+    data.write_text(DATA)
 
     def run(*arguments: str) -> tuple[int, Results, str]:
         code = program.main([f"--cache={tmp_path}", f"--output={tmp_path}", "--rounds=1", "--publish", *arguments])
-        return code, Results.load(tmp_path / "results.json"), page.read_text()
+        return code, Results.load(tmp_path / "results.json"), data.read_text()
 
     return run
 
 
 @needs_linux
 def test_a_complete_run_is_published(compare: Any, tmp_path: Path) -> None:
-    code, _, page = compare("--systems", "nats")
-    assert code == 0 and "7 (7 to 7)" in page and str(tmp_path) not in page
+    code, _, data = compare("--systems", "nats")
+    assert code == 0 and "7 (7 to 7)" in data and str(tmp_path) not in data
     assert ["NATS JetStream" in path.read_text() for path in tmp_path.glob("images/*.svg")] == [True] * 3
 
 
 @needs_linux
 def test_lost_records_and_missing_servers_are_reported_and_not_published(compare: Any, tmp_path: Path) -> None:
-    code, results, page = compare("--systems", "redis", "nats", "kafka", f"--kafka={tmp_path}")
+    code, results, data = compare("--systems", "redis", "nats", "kafka", f"--kafka={tmp_path}")
     missing, lost = results.problems
     assert "Apache Kafka is missing" in missing
     assert "30 records were acknowledged, but 29 are stored" in lost
     assert [one.series for one in results.measurements] == ["redis"] + ["nats"] * 10
-    assert (code, page) == (1, PAGE)
+    assert (code, data) == (1, DATA)
 
 
 @needs_linux
@@ -134,8 +139,8 @@ def test_an_interrupted_run_keeps_its_measurements(compare: Any, monkeypatch: py
     with pytest.raises(SystemExit):
         compare("--systems", "nats", "kafka")
     monkeypatch.setattr(charts, "draw", lambda *_: None)
-    code, results, page = compare("--redraw")
-    assert (code, len(results.measurements)) == (1, 10) and "The run was interrupted" in page
+    code, results, data = compare("--redraw")
+    assert (code, len(results.measurements)) == (1, 10) and "The run was interrupted" in data
 
 
 @needs_linux
@@ -150,10 +155,11 @@ def test_the_spread_load_is_published_beside_earlier_results(
     monkeypatch.setattr(installs, "generator", lambda _: str(generator))
     earlier = Results("", "", measurements=[FAST])
     earlier.save(tmp_path / "results.json")
-    (tmp_path / "reference/comparison.md").write_text(PAGE + "".join(tables.SPREAD_MARKERS))
-    code, results, page = compare("--spread", "--systems", "rabbitmq")
-    assert (code, results) == (0, earlier) and page.startswith(PAGE) and not any(tmp_path.glob("images/*"))
-    loads = [line.split("|")[1].strip() for line in page.splitlines() if "7 (7 to 7)" in line]
+    code, results, data = compare("--spread", "--systems", "rabbitmq")
+    assert (code, results) == (0, earlier) and not any(tmp_path.glob("images/*"))
+    runs = _measurements.load(data)
+    assert runs["comparison"] == _measurements.load(DATA)["comparison"]
+    loads = [row[0] for row in runs["comparison-spread"].results if "7 (7 to 7)" in row]
     assert loads == ["100 queues, with fsync", "100 queues and consumers, with fsync"]
 
 
