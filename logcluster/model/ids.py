@@ -76,3 +76,9 @@ class Endpoint(NamedTuple):
         if not 1 <= port <= 65535:
             raise ValueError(f"the port of {text!r} must be from 1 to 65535")
         return cls(host, port)
+
+
+def uuid_of(bits: int) -> str:
+    """A random UUID (version 4) of 128 bits of chance."""
+    text = (bits & ~(0xF << 76 | 0x3 << 62) | (0x4 << 76 | 0x2 << 62)).to_bytes(16, "big").hex()
+    return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"

@@ -13,9 +13,9 @@ from logcluster.api.cloud.exchanges import Exchanges
 from logcluster.api.cloud.ports import Api, Origin
 from logcluster.api.connections.listener import ClientListener, NodeServices, PortRules
 from logcluster.core.cloud.http import Request, Response
+from logcluster.model.ids import uuid_of
 from logcluster.model.limits import KIB
 from logcluster.rpc.lane.network import LaneProtocol
-from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.event_log import get_logger
 
 CHECK_INTERVAL_MS: Final = 1_000

@@ -13,16 +13,24 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
-from logcluster.core.cloud.records import Origin, details_of, is_text, record_of, substitute_body, text_of
+from logcluster.core.cloud.records import (
+    Origin,
+    details_of,
+    is_text,
+    message_id_of,
+    record_of,
+    substitute_body,
+    text_of,
+)
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.cloud.messages import NewMessage, ReceivedMessage, SentMessage
 from logcluster.model.cloud.queues import PRIORITY_DEFAULT, CloudQueue
 from logcluster.model.errors import LogClusterError, QueueNotFound, UnknownTopicId
+from logcluster.model.ids import uuid_of
 from logcluster.model.queues import LateDelete, LeaseCounts, LeaseOutcome
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import Message
 from logcluster.runtime.clock import Clock
-from logcluster.runtime.entropy import uuid_of
 
 Result = TypeVar("Result")
 
@@ -196,14 +204,12 @@ def _size_of(record: Message | LeasedRecord) -> int:
 
 def _received(topic: str, record: LeasedRecord) -> ReceivedMessage:
     details, body = details_of(record.headers), record.value
-    attributes, origin = details.attributes, details.origin
-    if origin is not None and not origin.timestamp_ms:
-        origin = None  # another producer has written only some of a dead letter's headers
+    attributes, origin = details.attributes, details.full_origin
     if not body or not is_text(body):
         body, encoding = substitute_body(body)
         attributes = [*(one for one in attributes if one.name != encoding.name), encoding]
     fields = (
-        details.message_id or uuid_of((origin or Origin(topic, record.offset, record.timestamp_ms)).digest()),
+        message_id_of(details, topic, record.offset, record.timestamp_ms),
         record.receipt,
         body,
         attributes,

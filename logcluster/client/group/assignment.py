@@ -39,11 +39,10 @@ from logcluster.model.errors import (
     UnknownMemberId,
     UnknownTopicOrPartition,
 )
-from logcluster.model.ids import TopicPartition
+from logcluster.model.ids import TopicPartition, uuid_of
 from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.background_loop import BackgroundLoop
-from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
 
 logger = logging.getLogger("logcluster.client")

@@ -38,10 +38,10 @@ from logcluster.model.errors import (
     UnknownServerError,
     UnknownTopicOrPartition,
 )
+from logcluster.model.ids import uuid_of
 from logcluster.model.queues import QueueStall
 from logcluster.model.rights import AclOperation
 from logcluster.runtime.background_loop import BackgroundLoop
-from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 

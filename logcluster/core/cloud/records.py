@@ -22,6 +22,7 @@ from logcluster.model.header_names import (
     PRIORITY_HEADER,
     RESERVED_PREFIXES,
 )
+from logcluster.model.ids import uuid_of
 from logcluster.model.routing.messages import Message
 from logcluster.record.priority import priority_header, priority_of
 
@@ -67,6 +68,11 @@ class Details(NamedTuple):
     source_queue: str | None = None
     earlier_receive_count: int = 0
     first_received_ms: int = 0
+
+    @property
+    def full_origin(self) -> Origin | None:
+        """The origin, unless another producer has written only some of a dead letter's headers."""
+        return self.origin if self.origin is not None and self.origin.timestamp_ms else None
 
 
 def record_of(
@@ -142,6 +148,11 @@ def details_of(headers: Headers) -> Details:
         earlier_receive_count=sum(counts),
         first_received_ms=_number(first.get(f"{LETTER_HEADERS}first-delivered-ms")),
     )
+
+
+def message_id_of(details: Details, topic: str, offset: int, timestamp_ms: int) -> str:
+    """Return the ID of the message at a position: the stored one, or one derived from where it was first stored."""
+    return details.message_id or uuid_of((details.full_origin or Origin(topic, offset, timestamp_ms)).digest())
 
 
 def _attributes(headers: dict[str, bytes | None]) -> list[MessageAttribute]:

@@ -30,8 +30,7 @@ from logcluster.core.coordinators.machine import Result
 from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError
-from logcluster.model.ids import TopicPartition
-from logcluster.runtime.entropy import uuid_of
+from logcluster.model.ids import TopicPartition, uuid_of
 
 Response = TypeVar("Response")
 GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Response]]

@@ -12,9 +12,9 @@ import grpc
 
 from logcluster.model import errors
 from logcluster.model.errors import LogClusterError
+from logcluster.model.ids import uuid_of
 from logcluster.rpc.credentials import Credentials
 from logcluster.rpc.lane.channel import LaneChannel
-from logcluster.runtime.entropy import uuid_of
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.process import Process
 from logcluster.sim.world import World
