@@ -149,6 +149,7 @@ if TYPE_CHECKING:
         PreparedTransaction as PreparedTransaction,
     )
     from logcluster.client.transactions.transaction import Transaction as Transaction
+    from logcluster.core.message.properties import MessageProperties as MessageProperties
     from logcluster.core.mqtt.descriptions import (
         MqttSession as MqttSession,
         MqttSubscription as MqttSubscription,
@@ -251,6 +252,7 @@ _NAMES = {
     "Leases": "logcluster.client.queue.receipts",
     "LetterHistory": "logcluster.record.dead_letters",
     "MemberFacts": "logcluster.client.admin.group_descriptions",
+    "MessageProperties": "logcluster.core.message.properties",
     "MoveFacts": "logcluster.client.admin.moves",
     "MoveOrigin": "logcluster.model.moves",
     "MqttAdmin": "logcluster.client.admin.mqtt",

@@ -11,6 +11,7 @@ from typing import Any, Generic, Literal, NamedTuple, Self
 
 from typing_extensions import TypeVar
 
+from logcluster.core.message.properties import MessageProperties
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestError
 
 Value = TypeVar("Value", default=bytes | None)
@@ -104,7 +105,17 @@ class ConsumerRecord(NamedTuple, Generic[Value_co, Key_co]):
     value: Value_co
     """The value, or `None` for a tombstone, which marks the key as deleted."""
     headers: Headers
-    """The headers, as `(name, value)` pairs."""
+    """The headers as they are stored, as `(name, value)` pairs. `properties` decodes them."""
+
+    @property
+    def properties(self) -> MessageProperties:
+        """The properties and headers of an AMQP, MQTT or SQS message, or of any other record, as typed values.
+
+        Each access decodes them again. Malformed headers never raise an exception.
+        """
+        from logcluster.core.message.reading import properties_of  # most programs never need the protocols' codecs
+
+        return properties_of(self)
 
 
 Handler = Callable[[ConsumerRecord[Value, Key]], object]

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
 from logcluster.client.records import Headers, Key_co, Value_co
+from logcluster.core.message.properties import MessageProperties
 from logcluster.sync.blocking import Blocking, BlockingContext, in_front
 
 if TYPE_CHECKING:
@@ -89,8 +90,13 @@ class BlockingRecord(Blocking, Generic[Value_co, Key_co]):
 
     @property
     def headers(self) -> Headers:
-        """The headers, as `(name, value)` pairs."""
+        """The headers as they are stored, as `(name, value)` pairs. `properties` decodes them."""
         return self._target.headers
+
+    @property
+    def properties(self) -> MessageProperties:
+        """The properties and headers of an AMQP, MQTT or SQS message, or of any other record, as typed values."""
+        return self._target.properties
 
     def __enter__(self) -> Self:
         self._target._is_in_block = True

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from logcluster.client.records import ConsumerRecord
+from logcluster.core.message.properties import MessageProperties
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.record.dead_letters import LetterHistory, read_traceback
 
@@ -25,6 +26,11 @@ class DeadLetter:
     def traceback(self) -> str:
         """The traceback of the exception that made the record a dead letter, up to 8 KiB. Empty if there was none."""
         return read_traceback(self.record.headers)
+
+    @property
+    def properties(self) -> MessageProperties:
+        """The properties of the message as typed values, as in `ConsumerRecord.properties`."""
+        return self.record.properties
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -125,7 +125,7 @@ def _decode_value(data: bytes, position: int) -> tuple[FieldValue, int]:
         scale, digits = _DECIMAL.unpack_from(data, position)
         return Decimal(digits).scaleb(-scale), position + _DECIMAL.size
     if tag == _TIME:
-        return _time(_TIMESTAMP.unpack_from(data, position)[0]), position + _TIMESTAMP.size
+        return time_of(_TIMESTAMP.unpack_from(data, position)[0]), position + _TIMESTAMP.size
     return None, position
 
 
@@ -137,7 +137,8 @@ def text_or_bytes(data: bytes) -> str | bytes:
         return data
 
 
-def _time(seconds: int) -> datetime | int:
+def time_of(seconds: int) -> datetime | int:
+    """Return the time in UTC, or the number if it is beyond the year 9999."""
     try:
         return _EPOCH + timedelta(seconds=seconds)
     except OverflowError:

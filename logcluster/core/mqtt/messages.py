@@ -139,9 +139,9 @@ def read_record(
         elif name == RETAIN_HEADER:
             retain = data in (b"1", b"true")
         elif name == EXPIRY_HEADER:
-            if data is not None and data.isdigit() and len(data) <= len(str(EXPIRY_S_MAX)):
+            if (seconds := interval_s(data)) is not None:
                 # A last second that has only begun still counts, so that an interval of 0 reaches live subscribers.
-                due_ms = min(max(timestamp_ms, 0), 2**62) + min(int(data), EXPIRY_S_MAX) * 1000 + 999
+                due_ms = min(max(timestamp_ms, 0), 2**62) + seconds * 1000 + 999
                 expires_at_ms = min(expires_at_ms or due_ms, due_ms)
         elif name == EXPIRES_AT_HEADER:
             if data is not None and data.isdigit() and len(data) <= _TIME_DIGITS_MAX:
@@ -157,6 +157,13 @@ def read_record(
         properties = _encode_properties(others)
     body = _ENTRY.pack(0, expires_at_ms, len(topic), len(properties))[1:] + topic + properties + (value or b"")
     return Message(topic, qos, retain, client_id, expires_at_ms, not value, body)
+
+
+def interval_s(data: bytes | None) -> int | None:
+    """Parse the value of `EXPIRY_HEADER`. None if it is no number."""
+    if data is None or not data.isdigit() or len(data) > len(str(EXPIRY_S_MAX)):
+        return None
+    return min(int(data), EXPIRY_S_MAX)
 
 
 def _encode_properties(headers: Headers) -> bytes:

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.fields import Cursor, malformed, sized, violation
 from logcluster.core.mqtt.codec.packets import NO_PROPERTIES, PropertyMap
-from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Properties
+from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Entry, Properties
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.record.varint import encode_varint
 
@@ -155,6 +155,12 @@ def message_properties(found: PropertyMap) -> Properties | None:
         tuple(get(Property.USER_PROPERTY, ())),
     )
     return None if properties == _NONE else properties
+
+
+def entry_properties(entry: Entry) -> Properties | None:
+    """Decode the properties of a stored message. They do not include its expiry interval."""
+    encoded = encode_varint(len(entry.properties)) + entry.properties
+    return message_properties(read_properties(Cursor(encoded, 0, len(encoded)), p.PUBLISH))
 
 
 _NONE: Final = Properties()
