@@ -22,6 +22,7 @@ from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import open_client
 from logcluster.cli.output import confirm, done, note, print_rows, progress, require_yes
+from logcluster.cli.properties_column import properties_cell, with_properties
 from logcluster.cli.terminal import echo, hanging
 from logcluster.cli.values import settings_map
 
@@ -93,7 +94,7 @@ async def show(
         if not found:
             await note_unknown_source(client, group, topic)
     rows = [letter_facts(letter) if settings.is_json else _row(letter) for letter in found]
-    print_rows(settings, rows, SHOW_COLUMNS)
+    print_rows(settings, rows, with_properties(SHOW_COLUMNS, rows))
     if not settings.is_json:
         _print_tracebacks([letter for letter in found if letter.traceback], is_wanted=traceback)
     if has_more:
@@ -295,6 +296,8 @@ def _text(data: bytes | None) -> str | None:
 
 def letter_facts(letter: DeadLetter) -> dict[str, Any]:
     """All that is known of a letter, as JSON has it."""
+    from logcluster.core.message.forms import properties_field
+
     record = letter.record
     return {
         "topic": record.topic,
@@ -303,6 +306,7 @@ def letter_facts(letter: DeadLetter) -> dict[str, Any]:
         "key": _text(record.key),
         "value": _text(record.value),
         "headers": [{"key": name, "value": _text(value)} for name, value in record.headers],
+        **properties_field(record),
         "history": letter.history._asdict(),
         "redrive_count": letter.redrive_count,
         "traceback": letter.traceback,
@@ -328,4 +332,5 @@ def _row(letter: DeadLetter) -> dict[str, object]:
         "failures": history.failure_count,
         "time": time_text(history.time_ms),
         "error": (error if len(error) <= TEXT_LENGTH_MAX else error[: TEXT_LENGTH_MAX - 1] + "…") or None,
+        "properties": properties_cell(letter.record),
     }

@@ -45,6 +45,7 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, n
 from logcluster.cli.completion import complete_group_setting_names, complete_group_settings, complete_queue_groups
 from logcluster.cli.connection import client_within, config_rows, open_client
 from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
+from logcluster.cli.properties_column import with_properties
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import TopicAuthorizationFailed, UnknownTopicOrPartition
@@ -186,7 +187,7 @@ async def peek(
         found = await client.admin.queues.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit)
     now_ms = SystemClock().now_ms()
     rows = [queued_json(item) if settings.is_json else queued_row(item, now_ms=now_ms) for item in found]
-    print_rows(settings, rows, RECORD_COLUMNS)
+    print_rows(settings, rows, with_properties(RECORD_COLUMNS, rows))
 
 
 @command(queues, "retry", example="logcluster queue retry workers jobs 0 1234")

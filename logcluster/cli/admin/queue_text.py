@@ -9,10 +9,10 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.properties_column import properties_cell
 from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.printable import printable
 from logcluster.overview.text import span_text
-from logcluster.record.json_lines import record_json
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import ConfigValue
@@ -193,8 +193,10 @@ def limit_lines(limits: Mapping[str, Mapping[str, str] | None]) -> list[str]:
 
 def queued_json(item: QueuedRecord) -> dict[str, object]:
     """An unfinished record, with the fields that `consume` has, too."""
+    from logcluster.core.message.forms import message_json
+
     return {
-        **record_json(item.record),
+        **message_json(item.record),
         "state": item.state,
         "deliveries": item.delivery_count,
         "failures": item.failure_count,
@@ -221,6 +223,7 @@ def queued_row(item: QueuedRecord, *, now_ms: int) -> dict[str, object]:
         "age": span_text(age_ms(record.timestamp_ms, now_ms)),
         "key": _bytes_text(record.key),
         "value": _bytes_text(record.value),
+        "properties": properties_cell(record),
     }
 
 

@@ -23,6 +23,7 @@ JSON_LINE_BYTES_MAX: Final = 6 * BATCH_SIZE_BYTES_MAX + MIB
 _EXCERPT_LENGTH_MAX: Final = 60
 _KNOWN_FIELDS: Final = frozenset(
     {"topic", "partition", "offset", "timestamp_ms", "key", "key_base64", "value", "value_base64", "headers"}
+    | {"properties"}  # decoded from the headers, which alone are written
     | {f"{part}_{name}" for part in ("key", "value") for name in ("decoded", "schema_id", "schema_type")}
 )
 

@@ -18,6 +18,7 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.client.redrive.targets import DENIED
 from logcluster.model.errors import ProducerFenced
 from logcluster.record.dead_letters import LetterHistory
+from tests.support.protocol_records import HOSTILE, amqp_record
 
 HISTORY = LetterHistory("jobs", 3, 42, 5_000, "workers", "failed", "no\nroute " + "x" * 80, 17, 16, 6_000, 7_000)
 
@@ -114,6 +115,19 @@ def test_letters_are_shown_with_their_history(letters: FakeLetters) -> None:
     assert len(found) == 3 and "note" not in found[0]
     assert found[0]["key"] == "alice" and found[0]["headers"] == [{"key": "trace", "value": "1"}]
     assert found[0]["history"] == HISTORY._asdict() and found[0]["redrive_count"] == 2
+
+
+def test_the_properties_of_other_protocols_are_decoded(letters: FakeLetters) -> None:
+    assert "PROPERTIES" not in run("show", "workers").stdout
+
+    async def read(group: str, **options: Any) -> Any:
+        yield DeadLetter(record=amqp_record(headers={"attempt": 48213, "x": HOSTILE}), history=HISTORY, redrive_count=0)
+
+    letters.read = read
+    _, row = run("show", "workers").stdout.splitlines()
+    assert "attempt=48213 x=<script>alert(1)</script>\\x1b[2J\\n" in row
+    (found,) = json.loads(run("show", "workers", "-o", "json").stdout)
+    assert found["properties"]["headers"] == {"attempt": 48213, "x": HOSTILE}
 
 
 def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, Self
 from unittest.mock import AsyncMock
@@ -25,6 +26,7 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidConfig, InvalidRecordState, LeaderNotAvailable, QueueNotFound
 from logcluster.model.ids import TopicPartition
 from logcluster.model.queues import QueueStall
+from tests.support.protocol_records import sqs_record
 
 PAUSED = ConfigValue(key="queue.paused", value="true", is_default=False, default_value="false", description="Stop.")
 
@@ -235,6 +237,13 @@ def test_unfinished_records_are_shown_as_plain_text(admin: FakeAdmin) -> None:
     (row,) = json.loads(run("peek", "workers", "jobs", "-o", "json").stdout)
     assert (row["offset"], row["state"], row["deliveries"], row["value_base64"]) == (17, "blocked", 3, "/xtbMko=")
     assert row["last_reason"] == RECORD.last_reason
+
+
+def test_the_properties_of_other_protocols_are_decoded(admin: FakeAdmin) -> None:
+    admin.queues.peek = AsyncMock(return_value=[replace(RECORD, record=sqs_record(("attempt", "Number", b"3")))])
+    assert "attempt=3 message_id=id-1 sender=alice" in run("peek", "workers", "jobs").stdout
+    (row,) = json.loads(run("peek", "workers", "jobs", "-o", "json").stdout)
+    assert row["properties"]["headers"] == {"attempt": 3}
 
 
 def test_an_operator_decides_about_records(admin: FakeAdmin) -> None:
