@@ -1,5 +1,5 @@
 """The chaos suite: real processes, disks and sockets under faults, judged by the simulator's checker
-(docs/development/testing.md).
+(docs/development/chaos.md).
 
 Begin with `runner`, one run from its start to its verdict.
 

@@ -1,6 +1,6 @@
 """The deterministic simulator: runs whole nodes and real clients in virtual time from one seed.
 
-See docs/development/testing.md. Start reading at `run`, which takes one run from its seed to its verdict.
+See docs/development/simulator.md. Start reading at `run`, which takes one run from its seed to its verdict.
 
     event_loop, process, clock    virtual time; processes that are killed without running any cleanup
     disk, stores, loopback        disks that lose unsynced data; links that are slow, cut or reset

@@ -1,6 +1,6 @@
 """The share of the chaos suite that every test run takes: a real cluster under real faults, from the command line.
 
-All of it is in docs/development/testing.md; a longer run is `python -m chaos matrix`.
+All of it is in docs/development/chaos.md; a longer run is `python -m chaos matrix`.
 """
 
 from __future__ import annotations

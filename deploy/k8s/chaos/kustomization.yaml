@@ -1,4 +1,4 @@
-# Runs the chaos suite in a pod. Use it only with a disposable deployment (docs/development/testing.md):
+# Runs the chaos suite in a pod. Use it only with a disposable deployment (docs/development/chaos.md):
 #   kubectl label namespace logcluster logcluster-chaos=allowed
 #   kubectl apply -k deploy/k8s/chaos
 #   kubectl --namespace logcluster exec -it chaos -- python -m chaos run leader-kill --target pods
