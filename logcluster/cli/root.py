@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
@@ -36,43 +36,80 @@ class Part(NamedTuple):
     """A group, or `register`, which adds the commands to the root."""
 
 
-PARTS: Final = (
-    Part(("produce", "consume"), "data.commands", "register"),
-    Part(("worker",), "worker.commands", "register"),
-    Part(("top",), "top.commands", "register"),
-    Part(("doctor",), "doctor.commands", "register"),
-    Part(("console",), "console", "register"),
-    Part(("registry",), "registry", "register"),
-    Part(("serve",), "serve.commands", "register"),
-    Part(("dev",), "dev", "app"),
-    Part(("profile",), "profile", "app"),
-    Part(("apply",), "apply", "register"),
-    Part(("topic",), "admin.topics", "topics"),
-    Part(("group",), "admin.group", "groups"),
-    Part(("queue",), "admin.queue", "queues"),
-    Part(("dlq",), "admin.dlq", "letters"),
-    Part(("amqp",), "amqp.commands", "app"),
-    Part(("mqtt",), "admin.mqtt", "app"),
-    Part(("schedule",), "admin.schedule", "schedules"),
-    Part(("schema",), "schema", "schemas"),
-    Part(("txn",), "admin.txn", "transactions"),
-    Part(("partition",), "admin.brokers", "partitions"),
-    Part(("broker",), "admin.brokers", "brokers"),
-    Part(("node",), "admin.node_status", "nodes"),
-    Part(("cluster",), "admin.brokers", "clusters"),
-    Part(("config",), "admin.config", "configs"),
-    Part(("user",), "admin.users", "users"),
-    Part(("acl",), "admin.acl", "acls"),
-    Part(("quota",), "admin.quota", "quotas"),
-    Part(("certificate",), "admin.certificates", "certificates"),
-    Part(("backup",), "backup", "app"),
-    Part(("standby",), "standby.commands", "app"),
-    Part(("bench",), "bench.commands", "app"),
-    Part(("sim",), "sim.commands", "app"),
-    Part(("generate",), "generate.commands", "app"),
-    Part(("kubernetes",), "kubernetes.commands", "app"),
-    Part(("debug",), "debug.commands", "app"),
-)
+SECTIONS: Final = {
+    "Everyday commands": (
+        Part(("dev",), "dev", "app"),
+        Part(("produce", "consume"), "data.commands", "register"),
+        Part(("topic",), "admin.topics", "topics"),
+        Part(("group",), "admin.group", "groups"),
+        Part(("queue",), "admin.queue", "queues"),
+        Part(("dlq",), "admin.dlq", "letters"),
+        Part(("worker",), "worker.commands", "register"),
+        Part(("profile",), "profile", "app"),
+    ),
+    "Monitoring": (
+        Part(("top",), "top.commands", "register"),
+        Part(("console",), "console", "register"),
+        Part(("doctor",), "doctor.commands", "register"),
+        Part(("debug",), "debug.commands", "app"),
+    ),
+    "Protocols and features": (
+        Part(("amqp",), "amqp.commands", "app"),
+        Part(("mqtt",), "admin.mqtt", "app"),
+        Part(("schedule",), "admin.schedule", "schedules"),
+        Part(("txn",), "admin.txn", "transactions"),
+        Part(("schema",), "schema", "schemas"),
+        Part(("registry",), "registry", "register"),
+    ),
+    "Cluster administration": (
+        Part(("serve",), "serve.commands", "register"),
+        Part(("cluster",), "admin.brokers", "clusters"),
+        Part(("broker",), "admin.brokers", "brokers"),
+        Part(("node",), "admin.node_status", "nodes"),
+        Part(("partition",), "admin.brokers", "partitions"),
+        Part(("config",), "admin.config", "configs"),
+        Part(("apply",), "apply", "register"),
+    ),
+    "Security": (
+        Part(("user",), "admin.users", "users"),
+        Part(("acl",), "admin.acl", "acls"),
+        Part(("quota",), "admin.quota", "quotas"),
+        Part(("certificate",), "admin.certificates", "certificates"),
+    ),
+    "Disaster recovery": (
+        Part(("backup",), "backup", "app"),
+        Part(("standby",), "standby.commands", "app"),
+    ),
+    "Deployment and testing": (
+        Part(("generate",), "generate.commands", "app"),
+        Part(("kubernetes",), "kubernetes.commands", "app"),
+        Part(("bench",), "bench.commands", "app"),
+        Part(("sim",), "sim.commands", "app"),
+    ),
+}
+"""The headings of the help and of the command reference, with their commands."""
+PARTS: Final = tuple(part for parts in SECTIONS.values() for part in parts)
+
+
+class Root(Group):
+    """The root command, whose help lists the commands under headings."""
+
+    def sections(self) -> dict[str, list[str]]:
+        """The names of the loaded commands, by heading."""
+        return {
+            title: [name for part in parts for name in part.names if name in self.commands]
+            for title, parts in SECTIONS.items()
+        }
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        width = max(map(len, self.commands))
+        limit = formatter.width - 6 - width
+        for title, names in self.sections().items():
+            if names:
+                with formatter.section(title):
+                    formatter.write_dl(
+                        [(name.ljust(width), self.commands[name].get_short_help_str(limit)) for name in names]
+                    )
 
 
 def _print_version(value: bool) -> None:
@@ -94,7 +131,7 @@ def build(name: str | None = None) -> typer.Typer:
     """The command line, with all commands or the one of that name only; with all, too, if there is none."""
     root = typer.Typer(
         name="logcluster",
-        cls=Group,
+        cls=Root,
         help="Run, use and administer logcluster, a replicated commit log and queue.",
         no_args_is_help=True,
         rich_markup_mode=None,

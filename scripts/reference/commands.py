@@ -37,13 +37,19 @@ _LITERAL = re.compile(
 def sections() -> dict[str, str]:
     """The global options, the exit codes, and a heading for every command and command group."""
     root: Any = typer.main.get_command(app)
-    summaries = ([f"[`{name}`](#{name})", _paragraphs(command.help)[0]] for name, command in root.commands.items())
+    headings = root.sections()
+    names = [name for section in headings.values() for name in section]
     return {
         "global options": _options(root, [option for option in root.params if is_global(option)]),
         "exit codes": table(("Code", "Meaning"), ([str(int(code)), text] for code, text in EXIT_CODE_MEANINGS.items())),
-        "overview": table(("Command", "Purpose"), summaries),
-        "commands": "\n\n".join(part for name, command in root.commands.items() for part in _command([name], command)),
+        "overview": "\n\n".join(_overview(root, title, section) for title, section in headings.items()),
+        "commands": "\n\n".join(part for name in names for part in _command([name], root.commands[name])),
     }
+
+
+def _overview(root: Any, title: str, names: list[str]) -> str:
+    rows = ([f"[`{name}`](#{name})", _paragraphs(root.commands[name].help)[0]] for name in names)
+    return table((title, "Purpose"), rows)
 
 
 def _command(path: list[str], command: Any) -> Iterator[str]:

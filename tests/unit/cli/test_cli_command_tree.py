@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -105,7 +106,7 @@ def test_no_summary_is_cut_off_in_a_list_of_commands() -> None:
     groups = [(), *(path for path in TREE if path not in LEAVES)]
     pages = [CliRunner().invoke(app, [*path, "--help"], terminal_width=78).stdout for path in groups]
 
-    lines = [line for page in pages for line in page.partition("Commands:")[2].splitlines()]
+    lines = [line for page in pages for line in re.split("[Cc]ommands:", page, maxsplit=1)[1].splitlines()]
 
     assert len(lines) > len(TREE)
     assert [line for line in lines if line.endswith("...")] == []

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 import typer
+from typer.testing import CliRunner
 
 from logcluster.cli import app
 from logcluster.cli.root import COMPLETION_VARIABLE, PARTS, build, named_command
@@ -24,6 +25,16 @@ def test_each_command_is_where_the_table_says() -> None:
     for part in PARTS:
         for name in part.names:
             assert names_of(build(name)) == list(part.names)
+
+
+def test_help_lists_each_command_once_under_a_heading_with_the_everyday_ones_first() -> None:
+    blocks = CliRunner().invoke(build(), ["--help"]).stdout.partition("\nOptions:")[0].strip().split("\n\n")[2:]
+    listed = {block.splitlines()[0]: [line.split()[0] for line in block.splitlines()[1:]] for block in blocks}
+
+    assert next(iter(listed)) == "Everyday commands:"
+    assert {"produce", "consume", "topic", "queue"} <= set(listed["Everyday commands:"])
+    assert listed["Security:"] == ["user", "acl", "quota", "certificate"]
+    assert [name for names in listed.values() for name in names] == EVERY_NAME
 
 
 def test_an_unknown_name_gets_the_whole_command_line() -> None:
