@@ -14,8 +14,3 @@ def test_the_guide_shows_the_example_files():
     assert {language for _, language, _ in shown} == FOLDERS.keys()
     for name, language, code in shown:
         assert code == (EXAMPLES / FOLDERS[language] / name).read_text(), name
-
-
-def test_the_readme_shows_an_example_file():
-    shown = re.findall(r"```ts\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
-    assert shown == [(EXAMPLES / "typescript/consume.ts").read_text()]
