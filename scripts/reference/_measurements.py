@@ -56,9 +56,8 @@ def render(run: Run) -> str:
         "Build": run.build,
         "Commit": run.commit and f"`{run.commit}`",
     }
-    if any(not isinstance(item, str) and "Command" in item for item in run.results):
-        del conditions["Command"]
-    line = " ".join(f"{label}: {value or 'not recorded'}." for label, value in conditions.items())
+    cells = {cell for item in run.results if not isinstance(item, str) for cell in item}
+    line = " ".join(f"{label}: {value or 'not recorded'}." for label, value in conditions.items() if label not in cells)
     return "\n\n".join([*_blocks(run), f"*{line}*"])
 
 

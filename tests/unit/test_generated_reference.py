@@ -52,6 +52,10 @@ def test_a_run_is_shown_with_its_conditions():
     ]
 
 
+def test_a_column_replaces_the_condition_of_its_name():
+    assert "*Machine: 2 cores. Build:" in render(load(RUN.replace("Rate", "Command"))["speed"])
+
+
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [('machine = "2 cores"', "", "machine"), ("build =", "bild =", "bild"), (', "5/s"', "", "must have 2 cells")],
