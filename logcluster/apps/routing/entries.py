@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Iterable
 from typing import Literal, NamedTuple, TypeAlias
 
@@ -69,6 +70,11 @@ def ends_of(binding: Binding) -> tuple[EntryKey, EntryKey]:
     """Return the source and the destination."""
     host = binding.virtual_host
     return EntryKey("exchange", host, binding.source), EntryKey(binding.destination_type, host, binding.destination)
+
+
+def arguments_digest(binding: Binding) -> str:
+    """Stands for a binding's arguments in an address, for which they may be too long. Empty if there are none."""
+    return hashlib.sha256(table_to_json(binding.arguments).encode()).hexdigest()[:16] if binding.arguments else ""
 
 
 def entries_of(definitions: Definitions) -> list[CatalogEntry]:

@@ -9,11 +9,23 @@ from typing import TYPE_CHECKING, Final, cast
 from logcluster.apps.routing.comparison import compare
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, key_of
 from logcluster.client.admin.cluster import Admin
-from logcluster.client.admin.routing import RoutingAdmin
-from logcluster.core.catalog.policies import POLICY_CHANGES_MAX, precedence_of
+from logcluster.client.admin.routing import DefinitionListing, RoutingAdmin
+from logcluster.core.catalog.equivalence import queue_type_of
+from logcluster.core.catalog.policies import DEFAULT_QUEUE_TYPE, POLICY_CHANGES_MAX, precedence_of, with_default_type
 from logcluster.model.denials import denial
+from logcluster.model.errors import ReservedName, VirtualHostNotFound
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
-from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, Policy, resource_name
+from logcluster.model.routing.entries import (
+    ANY_QUEUE,
+    DEFAULT_VIRTUAL_HOST,
+    RESERVED_PREFIX,
+    Binding,
+    Definitions,
+    Exchange,
+    NamedQueue,
+    Policy,
+    resource_name,
+)
 from logcluster.runtime.window import for_each
 
 if TYPE_CHECKING:
@@ -22,6 +34,33 @@ if TYPE_CHECKING:
 Need = tuple[AclOperation, ResourceType, str]
 REQUESTS_MAX: Final = 32
 """In flight at a time."""
+
+
+async def read_definitions(
+    routing: RoutingAdmin, virtual_host: str | None, *, with_bindings: bool = True
+) -> DefinitionListing:
+    """List definitions. A misspelled virtual host must not look like an empty one."""
+    listing = await routing.definitions(virtual_host, with_bindings=with_bindings)
+    if virtual_host not in (None, DEFAULT_VIRTUAL_HOST, *listing.virtual_hosts) and not listing.is_partial:
+        hint = "see `logcluster amqp vhost ls`"
+        raise VirtualHostNotFound(f"virtual host {virtual_host!r} does not exist", hint=hint)
+    return listing
+
+
+async def declare_as_client(routing: RoutingAdmin, queue: NamedQueue, found: Definitions) -> bool:
+    """Declare a queue under the rules that brokers apply only to AMQP connections. Return whether it is new.
+
+    Args:
+        found: The entries of the queue's virtual host.
+    """
+    types = [queue_type_of(existing) for existing in found.queues if existing.name == queue.name]
+    for policy in found.policies:
+        if policy.apply_to == "virtual_host" and "classic" not in types:
+            queue = with_default_type(queue, policy.definition[DEFAULT_QUEUE_TYPE])
+    if not types and queue.name.startswith(RESERVED_PREFIX):
+        raise ReservedName(f"queue name '{queue.name}' contains reserved prefix '{RESERVED_PREFIX}*'")
+    await routing.declare_queue(queue)
+    return not types
 
 
 def declare(routing: RoutingAdmin, entry: CatalogEntry) -> Awaitable[object]:

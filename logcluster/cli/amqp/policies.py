@@ -9,6 +9,7 @@ import typer
 
 from logcluster.apps.routing.entries import key_of
 from logcluster.apps.routing.export import policy_fields
+from logcluster.apps.routing.pitfalls import missing_targets, unmatched_types
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import IfExists, Row, VirtualHost, VirtualHostFilter
@@ -16,8 +17,7 @@ from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, note, print_rows
 from logcluster.cli.terminal import echo
-from logcluster.core.catalog.policies import FOREIGN_KEYS, PolicySet, check_policy
-from logcluster.core.catalog.validation import PREDECLARED
+from logcluster.core.catalog.policies import PolicySet, check_policy
 from logcluster.model.errors import NotFound
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Definitions, Exchange, NamedQueue, Policy
 from logcluster.model.routing.table_json import table_from_json, table_to_plain
@@ -82,13 +82,10 @@ async def set_policy(
     policies = [policy, *(one for one in listing.policies if key_of(one) != key_of(policy))]
     text = f"{'dry run: would set' if dry_run else 'set'} {key_of(policy)}"
     _report(settings, _row(policy) | {"dry_run": dry_run}, text, listing, policies)
-    for kind, keys in FOREIGN_KEYS.items():
-        if apply_to in ("all", "queues", f"{kind}_queues") and (foreign := keys.intersection(policy.definition)):
-            note(f"note: as in RabbitMQ, a policy with {min(foreign)} matches no {kind} queue")
-    exchanges = (None, *PREDECLARED, *(exchange.name for exchange in listing.exchanges))
-    for key in () if listing.is_partial else ("dead-letter-exchange", "alternate-exchange"):
-        if (target := policy.definition.get(key)) not in exchanges:
-            note(f"warning: exchange {target!r} does not exist, so the messages for it are dropped")
+    for remark in unmatched_types(policy):
+        note(f"note: {remark}")
+    for warning in missing_targets(policy.definition, listing):
+        note(f"warning: {warning}")
     values.note_hidden(listing)
 
 

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from logcluster.apps.routing.export import queue_fields
+from logcluster.apps.routing.table_text import table_from_texts
 from logcluster.cli.command import Settings
 from logcluster.cli.output import note, print_rows
 from logcluster.cli.values import settings_map
-from logcluster.model.errors import InvalidRequest, LogClusterError, VirtualHostNotFound
+from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     AppliedPolicy,
@@ -21,7 +22,7 @@ from logcluster.model.routing.entries import (
     QueueCounts,
     Table,
 )
-from logcluster.model.routing.table_json import table_from_plain, table_to_plain
+from logcluster.model.routing.table_json import table_to_plain
 
 if TYPE_CHECKING:
     from logcluster.client.admin.routing import DefinitionListing
@@ -48,16 +49,9 @@ Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation pr
 def arguments_of(pairs: list[str] | None) -> Table:
     """Read the values of `--arg`."""
     try:
-        return table_from_plain({key: _value_of(text) for key, text in settings_map(pairs).items()})
+        return table_from_texts(settings_map(pairs))
     except InvalidRequest as error:
         raise typer.BadParameter(error.message, param_hint="--arg") from None
-
-
-def _value_of(text: str) -> object:
-    try:
-        return json.loads(text, parse_constant=str)
-    except (ValueError, RecursionError):
-        return text
 
 
 def named(kind: str, name: str, virtual_host: str) -> str:
@@ -115,8 +109,6 @@ def counts_row(counts: QueueCounts | LogClusterError) -> Row:
 
 async def read(client: Client, virtual_host: str | None, *, with_bindings: bool = True) -> DefinitionListing:
     """List definitions. A misspelled virtual host must not look like an empty one."""
-    listing = await client.admin.routing.definitions(virtual_host, with_bindings=with_bindings)
-    if virtual_host not in (None, DEFAULT_VIRTUAL_HOST, *listing.virtual_hosts) and not listing.is_partial:
-        hint = "see `logcluster amqp vhost ls`"
-        raise VirtualHostNotFound(f"virtual host {virtual_host!r} does not exist", hint=hint)
-    return listing
+    from logcluster.apps.routing.requests import read_definitions
+
+    return await read_definitions(client.admin.routing, virtual_host, with_bindings=with_bindings)

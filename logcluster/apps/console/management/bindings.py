@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import replace
 from urllib.parse import quote, quote_plus, unquote_plus
 
@@ -12,22 +11,17 @@ from logcluster.apps.console.management.call import Call, Row, done, not_found
 from logcluster.apps.console.management.exchanges import exchange_name
 from logcluster.apps.console.management.lists import many, one
 from logcluster.apps.console.routing import Routes
-from logcluster.apps.routing.entries import EntryKey, ends_of, key_of
+from logcluster.apps.routing.entries import EntryKey, arguments_digest, ends_of, key_of
 from logcluster.apps.routing.export import binding_fields
 from logcluster.model.routing.entries import DEFAULT_EXCHANGE, Binding
-from logcluster.model.routing.table_json import table_to_json
 
 routes = Routes()
-
-
-def _digest(binding: Binding) -> str:
-    return hashlib.sha256(table_to_json(binding.arguments).encode()).hexdigest()[:16] if binding.arguments else ""
 
 
 def _properties_key(binding: Binding) -> str:
     """Identifies a binding among those with the same ends."""
     key = quote_plus(binding.routing_key).replace("~", "%7E")
-    return f"{key}~{_digest(binding)}" if binding.arguments or not key else key
+    return f"{key}~{arguments_digest(binding)}" if binding.arguments or not key else key
 
 
 def _row(binding: Binding) -> Row:
@@ -90,7 +84,7 @@ async def _between(call: Call, ends: Binding) -> list[Binding]:
 async def _find(call: Call, ends: Binding, properties_key: str) -> Binding:
     key, _, digest = properties_key.partition("~")
     for binding in await _between(call, ends):
-        if binding.routing_key == unquote_plus(key) and _digest(binding) == digest:
+        if binding.routing_key == unquote_plus(key) and arguments_digest(binding) == digest:
             return binding
     raise not_found()
 

@@ -6,15 +6,14 @@ from collections.abc import Sequence
 
 from starlette.responses import Response
 
-from logcluster.apps.console.management.call import Call, Row, done, metadata_of, node_name, not_found
+from logcluster.apps.console.management.call import Call, Row, done, node_name, not_found
 from logcluster.apps.console.management.lists import columns_of, many, one, wants
 from logcluster.apps.console.management.statistics import Reading, summary
 from logcluster.apps.console.routing import Routes
 from logcluster.apps.routing.export import queue_fields
+from logcluster.apps.routing.requests import declare_as_client
 from logcluster.core.catalog.equivalence import queue_type_of
-from logcluster.core.catalog.policies import with_default_type
-from logcluster.model.errors import ReservedName
-from logcluster.model.routing.entries import RESERVED_PREFIX, AppliedPolicy, NamedQueue
+from logcluster.model.routing.entries import AppliedPolicy, NamedQueue
 from logcluster.model.routing.table_json import table_to_plain
 
 routes = Routes()
@@ -86,13 +85,7 @@ async def declare_queue(call: Call, vhost: str, name: str) -> Response:
         arguments=body.table("arguments"),
     )
     found = await call.definitions(vhost, name=name)
-    types = [queue_type_of(existing) for existing in found.queues if existing.name == name]
-    if "classic" not in types:  # brokers apply the default only for AMQP connections
-        queue = with_default_type(queue, metadata_of(found, vhost)[vhost]["default_queue_type"])
-    if not types and name.startswith(RESERVED_PREFIX):
-        raise ReservedName(f"queue name '{name}' contains reserved prefix '{RESERVED_PREFIX}*'")
-    await call.admin.routing.declare_queue(queue)
-    return done(is_created=not types)
+    return done(is_created=await declare_as_client(call.admin.routing, queue, found))
 
 
 @routes.delete("/queues/{vhost}/{name}")
