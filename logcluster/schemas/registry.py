@@ -41,6 +41,13 @@ class _Registered(msgspec.Struct):
     id: int
 
 
+class _Place(msgspec.Struct):
+    """A version of a subject."""
+
+    subject: str
+    version: int
+
+
 class _Verdict(msgspec.Struct):
     """The response to a compatibility check."""
 
@@ -216,6 +223,18 @@ class SchemaRegistry:
             SchemaNotFound: The subject does not exist.
         """
         return sorted(await self._call("GET", ("subjects", subject, "versions"), list[int], deleted=deleted))
+
+    async def versions_with(self, schema_id: int) -> list[tuple[str, int]]:
+        """Return the subject and the number of each version that has a schema and that the user may see, sorted.
+
+        Args:
+            schema_id: The schema's id.
+
+        Raises:
+            SchemaNotFound: No schema has this id.
+        """
+        places = await self._call("GET", ("schemas", "ids", schema_id, "versions"), list[_Place])
+        return sorted((place.subject, place.version) for place in places)
 
     async def version(
         self, subject: str, version: Version = "latest", *, deleted: bool = False, serialized: bool = False

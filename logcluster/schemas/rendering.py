@@ -25,6 +25,14 @@ def render_json(data: bytes) -> str:
     return msgspec.json.format(data[PREFIX_SIZE_BYTES:], indent=-1).decode()
 
 
+def indented_json(text: str) -> str:
+    """JSON text with one value per line, or the text unchanged if it is not JSON. Numbers keep their spelling."""
+    try:
+        return msgspec.json.format(text, indent=2)
+    except (ValueError, RecursionError):
+        return text
+
+
 def renderer_of(parsed: Any) -> Callable[[bytes], str]:
     """The function that renders data of a parsed Avro or Protobuf schema."""
     if parsed.schema_type == "AVRO":
