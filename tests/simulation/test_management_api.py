@@ -4,25 +4,16 @@ import asyncio
 from contextlib import contextmanager
 from unittest import mock
 
-import httpx
 from support.console import HttpVisitor
-from support.sim.relays import Relays
-from support.sim.teams import SETTINGS
+from support.sim.console import client_of, with_console
 
-from logcluster.apps.console.access.viewer import Viewer
-from logcluster.apps.console.app import create_app
 from logcluster.apps.console.management import statistics
-from logcluster.apps.console.options import ConsoleOptions
 from logcluster.broker.relay.consuming.holders import DurableHolder
 from logcluster.broker.requests import routing_messages
 from logcluster.client.admin.routing import RoutingAdmin
-from logcluster.client.client import Client
 from logcluster.model.errors import RequestTimedOut
 from logcluster.model.rights import Acl, AclOperation, QuotaKey, ResourceType
 from logcluster.model.routing.entries import QueueCounts
-from logcluster.rpc.channels import ChannelPool
-from logcluster.rpc.cluster_secret import make_secret_file
-from logcluster.rpc.credentials import PasswordCredentials
 
 KEDA = "queues/%2F?page=1&use_regex=true&pagination=false&page_size=100&name="
 ROOT, ALICE = ("root", "root-password"), ("alice", "alice-password")
@@ -50,43 +41,8 @@ class Api(HttpVisitor):
         return await self.expect(status, "POST", f"queues/%2F/{name}/get", body)
 
 
-def client_of(cluster, user=None, password=None):
-    process = cluster.world.driver
-    identity = user and PasswordCredentials(user, password)
-    pool = ChannelPool(clock=process.clock, network=process.network, identity=identity)
-    endpoints = [node.client_endpoint for node in cluster.nodes.values()]
-    generator = process.entropy.stream(str(user))
-    return Client(endpoints, sources={"lane": pool, "grpc": pool}, clock=process.clock, generator=generator)
-
-
 def scenario(brokers=1):
-    def decorate(script):
-        async def main(cluster):
-            world = cluster.world
-
-            def connect(credentials):
-                return client_of(cluster, **credentials), None
-
-            app = create_app(connect, ConsoleOptions(), clock=world.driver.clock)
-            inbox, outbox = asyncio.Queue(), asyncio.Queue()
-            lifespan = asyncio.create_task(app({"type": "lifespan"}, inbox.get, outbox.put))
-            await inbox.put({"type": "lifespan.startup"})
-            await outbox.get()
-            try:
-                await script(cluster, Api("http://localhost/api/", transport=httpx.ASGITransport(app), auth=ROOT))
-            finally:
-                await inbox.put({"type": "lifespan.shutdown"})
-                await lifespan
-
-        def test(tmp_path):
-            make_secret_file(tmp_path / "secret")
-            settings = {**SETTINGS, "security.secret_file": str(tmp_path / "secret")}
-            with mock.patch.object(Viewer, "start_monitor"):
-                Relays(brokers=brokers, settings=settings).run(main)
-
-        return test
-
-    return decorate
+    return with_console(lambda transport: Api("http://localhost/api/", transport=transport, auth=ROOT), brokers=brokers)
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from typing import Final
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.model import errors
 from logcluster.overview import refresh
+from logcluster.schemas.errors import RegistryAccessDenied, RegistryUnavailable
 
 Failure = errors.LogClusterError | InvalidInput
 
@@ -30,8 +31,8 @@ _HEADINGS: Final[dict[int, str]] = {
 
 
 def is_denial(error: BaseException | None) -> bool:
-    """Whether the cluster refused a request for lack of a permission or of valid credentials."""
-    return refresh.is_denial(error) or isinstance(error, errors.AuthenticationFailed)
+    """Whether the cluster or the registry refused a request for lack of a permission or of valid credentials."""
+    return refresh.is_denial(error) or isinstance(error, errors.AuthenticationFailed | RegistryAccessDenied)
 
 
 def status_of(error: Failure) -> int:
@@ -53,6 +54,8 @@ def status_of(error: Failure) -> int:
 
 def heading_of(error: Failure) -> str:
     """The heading of the error's page."""
+    if isinstance(error, RegistryUnavailable):
+        return "The schema registry is not available"
     if isinstance(error, errors.RemoteStorageUnavailable):
         return "The object store is not available"
     if isinstance(error, errors.RemoteDataDamaged):

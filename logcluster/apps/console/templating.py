@@ -13,6 +13,8 @@ from logcluster.apps.console.charts import chart_of
 from logcluster.apps.console.failures import is_denial
 from logcluster.apps.console.formats import FILTERS, visible
 from logcluster.apps.console.records.markup import RECORD_FILTERS
+from logcluster.apps.routing.entries import arguments_digest
+from logcluster.apps.routing.table_text import pairs_of
 
 if TYPE_CHECKING:
     from logcluster.apps.console.visit import Visit
@@ -51,6 +53,8 @@ class Templates:
             url=lambda *segments, **query: _visit.get().url(*segments, **query),
             here=lambda **changes: _visit.get().here(**changes),
             chart_of=chart_of,
+            arguments=pairs_of,
+            arguments_digest=arguments_digest,
             version=__version__,
         )
         environment.globals["ui"] = environment.get_template("ui.html").module

@@ -16,6 +16,7 @@ _AREAS: Final[tuple[str, ...]] = (
     "topics",
     "schedules",
     "transactions",
+    "schemas",
     # Records
     "messages",
     # Groups
@@ -23,8 +24,11 @@ _AREAS: Final[tuple[str, ...]] = (
     # Queues
     "queues",
     "dead_letters",
+    "queue_policy",
     # AMQP
     "amqp",
+    "catalog",
+    "connection_closing",
     # MQTT
     "mqtt",
     # Access control

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from starlette.responses import Response
@@ -18,8 +18,8 @@ from logcluster.apps.routing.comparison import predeclared
 from logcluster.apps.routing.entries import EntryKey, ends_of, key_of
 from logcluster.client.admin.routing import DefinitionListing
 from logcluster.model.errors import NotFound
-from logcluster.model.routing.entries import NamedQueue, QueueCounts, Table
-from logcluster.model.routing.table_json import table_to_plain
+from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.model.routing.entries import NamedQueue, QueueCounts, resource_name
 
 LIVE_ENTRIES_MAX: Final = 2_000
 """Each refresh reads all definitions, so the pages of a larger catalog do not refresh themselves."""
@@ -37,17 +37,12 @@ class _QueueRow:
     error: Failure | None = None
 
 
-def _arguments(table: Table) -> list[str]:
-    return [f"{key}={json.dumps(value, ensure_ascii=False)}" for key, value in sorted(table_to_plain(table).items())]
-
-
 def _render(ctx: Context, template: str, found: DefinitionListing | None, **values: Any) -> Response:
     size = 0 if found is None else len(found.exchanges) + len(found.queues) + len(found.bindings)
     return ctx.render(
         f"amqp/{template}.html",
         is_partial=found is not None and found.is_partial,
         live=size <= LIVE_ENTRIES_MAX or "manual",
-        arguments=_arguments,
         **values,
     )
 
@@ -90,7 +85,18 @@ async def one_exchange(ctx: Context, virtual_host: str, name: str) -> Response:
         columns={"destination": lambda one: one.destination, "key": lambda one: one.routing_key},
         default_sort="destination",
     )
-    return _render(ctx, "exchange", found, exchange=exchange, page=page, sources=_bindings_to(ctx, key, found))
+    may = partial(ctx.may, resource_type=ResourceType.TOPIC, name=resource_name(virtual_host, name))
+    return _render(
+        ctx,
+        "exchange",
+        found,
+        exchange=exchange,
+        page=page,
+        sources=_bindings_to(ctx, key, found),
+        may_publish=not exchange.is_internal and await may(AclOperation.WRITE),
+        may_bind=not ctx.is_read_only and await may(AclOperation.READ),
+        may_delete=predeclared(key) is None and await may(AclOperation.DELETE),
+    )
 
 
 def _bindings_to(ctx: Context, key: EntryKey, found: DefinitionListing) -> Page[Any]:
@@ -164,4 +170,7 @@ async def all_connections(ctx: Context) -> Response:
         default_sort="id",
     )
     unreachable = outcome.value.unreachable if outcome.value else {}
-    return ctx.render("amqp/connections.html", page=page, unreachable=unreachable, error=outcome.error)
+    may_close = await ctx.may(AclOperation.ALTER, ResourceType.CLUSTER)
+    return ctx.render(
+        "amqp/connections.html", page=page, unreachable=unreachable, error=outcome.error, may_close=may_close
+    )

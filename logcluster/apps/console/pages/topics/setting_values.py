@@ -1,4 +1,4 @@
-"""Converts the values of topic settings to and from the units that people use. Pure."""
+"""Converts the values of topic and group settings to and from the units that people use. Pure."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from logcluster.core.metadata.config_keys import DAY_MS, HOUR_MS, INT64_MAX, parse_value
+from logcluster.core.metadata.config_keys import DAY_MS, HOUR_MS, INT64_MAX, ConfigKey, parse_value
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.sizes import format_size
@@ -53,11 +53,11 @@ def editable_value(key: str, value: str) -> str:
     return words if words is not None and str(_with_unit(key, words)) == value else value
 
 
-def choices_of(key: str) -> tuple[str, ...]:
+def choices_of(key: str, keys: Mapping[str, ConfigKey] = CONFIG_KEYS) -> tuple[str, ...]:
     """All values of a setting that has only a few; otherwise nothing."""
-    if key in _CHOICES or key not in CONFIG_KEYS:
+    if key in _CHOICES or key not in keys:
         return _CHOICES.get(key, ())
-    parser = CONFIG_KEYS[key].parse
+    parser = keys[key].parse
     if parser.type_name == "boolean":
         return ("false", "true")
     return tuple(re.findall(r"`(\w+)`", parser.allowed)) if re.fullmatch(r"(`\w+`(, )?)+", parser.allowed) else ()
@@ -73,17 +73,18 @@ def input_hint(key: str) -> str:
     return f"Allowed: {allowed}." if allowed else ""
 
 
-def parse_setting(key: str, text: str) -> str:
+def parse_setting(key: str, text: str, keys: Mapping[str, ConfigKey] = CONFIG_KEYS) -> str:
     """The value to store for what a person typed, which may have a unit.
 
     Raises:
         InvalidConfig: The setting is unknown, or the value is not allowed.
     """
     text = text.strip()
-    if key.endswith((".ms", ".bytes")) and key in CONFIG_KEYS and not re.fullmatch(r"-?\d+", text):
-        text = str(_with_unit(key, text))
-    parse_value(CONFIG_KEYS, "topic", key, text)
-    return CONFIG_KEYS[key].canonical(text)
+    if key.endswith((".ms", ".bytes")) and key in keys:
+        parts = [part.strip() for part in text.split(",")] if keys[key].parse.type_name == "list" else [text]
+        text = ",".join(part if re.fullmatch(r"-?\d+", part) else str(_with_unit(key, part)) for part in parts)
+    parse_value(keys, "topic" if keys is CONFIG_KEYS else "group", key, text)
+    return keys[key].canonical(text)
 
 
 def _with_unit(key: str, text: str) -> int:
