@@ -216,6 +216,8 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             oldest_timestamp_ms=item.oldest_timestamp_ms,
             leader_id=self._requests.broker_id,
             stall=None if item.stall is None else stall_to_message(item.stall),
+            has_receivers=item.has_receivers,
+            consumer_count=item.consumer_count,
         )
         if item.error is not None:
             described.error.CopyFrom(error_detail(item.error))

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from logcluster.broker.cloud.moves import MoveEnvironment, MoveTasks
 from logcluster.broker.requests.cloud_queues import CloudQueueRequests
-from logcluster.core.catalog.cloud_entries import CloudEntry
-from logcluster.model.ids import TopicId
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
@@ -26,11 +24,8 @@ class CloudQueues(Component):
         catalog = context.components.require(CatalogComponent).catalog
         leases = context.components.require(LeasesComponent).leases
 
-        def cloud_queue_of(topic_id: TopicId) -> CloudEntry | None:
-            return entry if isinstance(entry := catalog.view.queue_of_topic(topic_id), CloudEntry) else None
-
         environment = context.components.require(Queues).host.environment
-        environment.cloud_queue_of = cloud_queue_of
+        environment.named_queue_of = catalog.view.queue_of_topic
         environment.is_catalog_current = lambda: catalog.is_current or not catalog.exists
         self.definitions = CloudQueueRequests(
             catalog,

@@ -1443,7 +1443,12 @@ type QueuePartitionDescription struct {
 	// partition is not blocked.
 	BlockedOffset *int64 `protobuf:"varint,12,opt,name=blocked_offset,json=blockedOffset,proto3,oneof" json:"blocked_offset,omitempty"`
 	// Absent if the queue is not stalled.
-	Stall         *QueueStall `protobuf:"bytes,13,opt,name=stall,proto3" json:"stall,omitempty"`
+	Stall *QueueStall `protobuf:"bytes,13,opt,name=stall,proto3" json:"stall,omitempty"`
+	// Whether a receiver without a session, such as an SQS client, is waiting for records or has
+	// asked this leader for them in the last minute. Absent before version 0.14.
+	HasReceivers *bool `protobuf:"varint,14,opt,name=has_receivers,json=hasReceivers,proto3,oneof" json:"has_receivers,omitempty"`
+	// Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session.
+	ConsumerCount *int32 `protobuf:"varint,15,opt,name=consumer_count,json=consumerCount,proto3,oneof" json:"consumer_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1567,6 +1572,20 @@ func (x *QueuePartitionDescription) GetStall() *QueueStall {
 		return x.Stall
 	}
 	return nil
+}
+
+func (x *QueuePartitionDescription) GetHasReceivers() bool {
+	if x != nil && x.HasReceivers != nil {
+		return *x.HasReceivers
+	}
+	return false
+}
+
+func (x *QueuePartitionDescription) GetConsumerCount() int32 {
+	if x != nil && x.ConsumerCount != nil {
+		return *x.ConsumerCount
+	}
+	return 0
 }
 
 type QueueSessionDescription struct {
@@ -2659,7 +2678,7 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2(.logcluster.v1.QueuePartitionDescriptionR\n" +
 	"partitions\x12B\n" +
-	"\bsessions\x18\x02 \x03(\v2&.logcluster.v1.QueueSessionDescriptionR\bsessions\"\x8c\x04\n" +
+	"\bsessions\x18\x02 \x03(\v2&.logcluster.v1.QueueSessionDescriptionR\bsessions\"\x87\x05\n" +
 	"\x19QueuePartitionDescription\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -2675,8 +2694,12 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	" \x01(\x05R\bleaderId\x120\n" +
 	"\x05error\x18\v \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\x12*\n" +
 	"\x0eblocked_offset\x18\f \x01(\x03H\x00R\rblockedOffset\x88\x01\x01\x12/\n" +
-	"\x05stall\x18\r \x01(\v2\x19.logcluster.v1.QueueStallR\x05stallB\x11\n" +
-	"\x0f_blocked_offset\"\xc2\x01\n" +
+	"\x05stall\x18\r \x01(\v2\x19.logcluster.v1.QueueStallR\x05stall\x12(\n" +
+	"\rhas_receivers\x18\x0e \x01(\bH\x01R\fhasReceivers\x88\x01\x01\x12*\n" +
+	"\x0econsumer_count\x18\x0f \x01(\x05H\x02R\rconsumerCount\x88\x01\x01B\x11\n" +
+	"\x0f_blocked_offsetB\x10\n" +
+	"\x0e_has_receiversB\x11\n" +
+	"\x0f_consumer_count\"\xc2\x01\n" +
 	"\x17QueueSessionDescription\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x1b\n" +

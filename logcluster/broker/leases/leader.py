@@ -58,6 +58,7 @@ class LeaseLeader:
                 return pb.StartLeasesResponse()
         else:
             queue, _ = await self._caught_up(request.queue, request.count_max, timeout_ms)
+        queue.note_receiver()
         # Waiting for memory comes first, so that it does not shorten the leases.
         async with queue.reader.reserve(request.count_max, RESPONSE_SIZE_BYTES_MAX) as reservation:
             return await self._lease(queue, request, reservation, timeout_ms)
@@ -107,6 +108,7 @@ class LeaseLeader:
         """Wait until records can be leased. Cancellation: atomic."""
         self._queues.environment.on_lease_request(request.queue.group, request.wait_ms)
         queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
+        queue.note_receiver(request.wait_ms)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.changed.until(lambda: queue.is_over or queue.share(1), request.wait_ms)
         await queue.require_core(timeout_ms=timeout_ms)

@@ -11,11 +11,11 @@ from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.state_writer import QueueStates
 from logcluster.broker.queues.window import WindowMemory
 from logcluster.broker.requests.pools import Pools
-from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.queues.counts import CountBook
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import DeadLetterReason, Message
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -59,7 +59,8 @@ class Environment:
         image: returns the newest metadata.
         idle_ms_max: a queue without workers is abandoned after this time.
         creator_of: returns the user who declared the named queue of a topic, or an empty string.
-        cloud_queue_of: returns the cloud queue of a topic. It may be outdated unless `is_catalog_current`.
+        named_queue_of: returns the AMQP or cloud queue of a topic. It may be outdated unless `is_catalog_current`.
+        consumer_count_of: counts the consumers and workers of a topic's queue, if AMQP clients are attached to it.
         may_be_fenced: see `BrokerLifecycle.may_be_fenced`.
         was_paused: see `PauseDetector.is_recovering`.
         may_be_replaced: see `Isolation.may_be_replaced`.
@@ -80,7 +81,8 @@ class Environment:
     idle_ms_max: int
     pools: Pools
     creator_of: Callable[[TopicId], str] = lambda _: ""
-    cloud_queue_of: Callable[[TopicId], CloudEntry | None] = lambda _: None
+    named_queue_of: Callable[[TopicId], NamedQueue | None] = lambda _: None
+    consumer_count_of: Callable[[TopicId], int | None] = lambda _: None
     is_catalog_current: Callable[[], bool] = lambda: True
     may_be_fenced: Callable[[], bool] = lambda: False
     was_paused: Callable[[], bool] = lambda: False

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from logcluster.broker.queues.environment import Environment
+from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.header_names import LETTER_HEADERS, MESSAGE_ID_HEADER
 from logcluster.model.ids import TopicId
@@ -34,7 +35,7 @@ class FifoDelay:
         environment, old_ms = self._environment, self.delay_ms
         if not environment.is_catalog_current():
             return False
-        if (queue := environment.cloud_queue_of(self._topic_id)) is None:
+        if not isinstance(queue := environment.named_queue_of(self._topic_id), CloudEntry):
             was_holding_back, self.is_holding_back = self.is_holding_back, False
             return was_holding_back
         self.delay_ms = delay_ms = queue.attributes.delay_s * 1000

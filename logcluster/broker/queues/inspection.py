@@ -45,6 +45,8 @@ class DescribedPartition(NamedTuple):
     error: LogClusterError | None = None
     """Why there is no description."""
     stall: QueueStall | None = None
+    has_receivers: bool = False
+    consumer_count: int | None = None
 
 
 class DescribedSession(NamedTuple):
@@ -102,11 +104,17 @@ class QueueInspector:
         return sorted(found, key=lambda item: item[:2]), [] if awake is None else _sessions(awake)
 
     async def _describe(self, group: str, leadership: Leadership, *, timeout_ms: int) -> DescribedPartition | None:
-        replica = leadership.replica
+        replica, environment = leadership.replica, self._queues.environment
+        is_named = group == replica.topic and environment.named_queue_of(replica.topic_id) is not None
+        found = DescribedPartition(replica.topic, replica.index, None)
+        if is_named:
+            found = found._replace(consumer_count=environment.consumer_count_of(replica.topic_id))
         try:
             queue = await self._existing(group, leadership, timeout_ms=timeout_ms)
-            if queue is None:
-                return None
+            if queue is None:  # a named queue has no state until it is used
+                end_offset = replica.last_stable_offset
+                is_unused = is_named and replica.start_offset >= end_offset
+                return found._replace(queue=_empty(end_offset), end_offset=end_offset) if is_unused else None
             core = await queue.require_core(timeout_ms=timeout_ms)
             core.end_offset = replica.last_stable_offset
             description, stall = core.describe(), self._queues.stall_of(queue)
@@ -118,8 +126,14 @@ class QueueInspector:
             if oldest_offset is not None and (stall is None or stall.reason != "read-failed"):
                 timestamp_ms = await self._timestamp_at(queue, oldest_offset)
         except LogClusterError as error:
-            return DescribedPartition(replica.topic, replica.index, None, error=error)
-        return DescribedPartition(replica.topic, replica.index, description, core.end_offset, timestamp_ms, stall=stall)
+            return found._replace(error=error)
+        return found._replace(
+            queue=description,
+            end_offset=core.end_offset,
+            oldest_timestamp_ms=timestamp_ms,
+            stall=stall,
+            has_receivers=queue.has_receivers,
+        )
 
     async def _timestamp_at(self, queue: QueuePartitionDriver, offset: int) -> int:
         """The time of the first record from an offset on; 0 if there is none, or the object store fails or is slow."""
@@ -174,7 +188,13 @@ class QueueInspector:
         Cancellation: it may be decided.
         """
         queue = await self._find_to_change(group, item, timeout_ms=timeout_ms)
-        await queue.require_core(timeout_ms=timeout_ms)
+        core, reader = await queue.require_core(timeout_ms=timeout_ms), queue.reader
+        if core.read_offset <= (last_offset := max(offsets)):  # only a record that has been read can be changed
+            reader.read_up_to(last_offset + 1)
+            timeout_ms //= 2
+            await queue.changed.until(
+                lambda: queue.is_over or not reader.is_reading or core.read_offset > last_offset, timeout_ms
+            )
         kept: asyncio.Future[list[Refusal]] = asyncio.get_running_loop().create_future()
 
         def notify(refused: list[Refusal], error: LogClusterError | None) -> None:
@@ -235,6 +255,20 @@ class QueueInspector:
         data = b"".join([portion.encode_within(BATCH_SIZE_BYTES_MAX) for portion in portions])
         room = ResponseSpace(size_bytes_max, size_bytes_max, size_bytes_max)
         return (await self._unpacker.unpack(data, portions[0].offsets[0], room)).records
+
+
+def _empty(offset: int) -> QueueDescription:
+    return QueueDescription(
+        start_offset=offset,
+        depth=0,
+        in_flight_count=0,
+        delayed_count=0,
+        archiving_count=0,
+        set_aside_count=0,
+        is_full=False,
+        blocked_offset=None,
+        oldest_offset=None,
+    )
 
 
 def _describe(core: QueuePartitionState, offset: int) -> RecordDescription:

@@ -129,6 +129,7 @@ class LogReader:
         self._checked_generation = -1
         """Of the log when the unfinished records were last looked up in it."""
         self._is_checking = False
+        self._wanted_offset = 0
         self._progress: asyncio.Event | None = None
         self._record_size_bytes = READ_SIZE_BYTES_MAX
         """The bytes of log for each deliverable record in the last read, from which the next read gets its size."""
@@ -300,6 +301,8 @@ class LogReader:
         core.end_offset = stable_offset = self._replica.last_stable_offset
         if core.read_offset >= stable_offset:
             return False
+        if self._wanted_count(core) > 0:
+            return core.priorities is None or not core.priorities.is_ranking
         if (priorities := core.priorities) is not None:
             has_room = self.window.size_bytes < WINDOW_SIZE_BYTES_MAX // 2 or not priorities.has_ready
             return not priorities.is_ranking and (priorities.must_read or (has_room and self._demand(core) > 0))
@@ -309,7 +312,16 @@ class LogReader:
         return self.window.size_bytes < WINDOW_SIZE_BYTES_MAX // 2 or not core.ready_count
 
     def _demand(self, core: QueuePartitionState) -> int:
-        return core.demand(self._record_size_bytes, is_reading=self.is_reading)
+        return max(self._wanted_count(core), core.demand(self._record_size_bytes, is_reading=self.is_reading))
+
+    def _wanted_count(self, core: QueuePartitionState) -> int:
+        count = self._wanted_offset - core.read_offset
+        return min(count, core.room()) if count > 0 else 0
+
+    def read_up_to(self, end_offset: int) -> None:
+        """Read the records below an offset although no worker wants them, as far as the queue has room."""
+        self._wanted_offset = max(self._wanted_offset, min(end_offset, self._replica.last_stable_offset))
+        self.read_on()
 
     def _wants_scan(self) -> bool:
         priorities = None if self.core is None else self.core.priorities

@@ -54,6 +54,8 @@ TIMER_MS_MAX: Final = 60_000
 """A correction of the cluster time can bring a deadline forward."""
 CHARGED_EVERY_COUNT: Final = 64
 """The pool is updated whenever this many offsets have been read or scanned, and every second."""
+RECEIVER_MS: Final = 60_000
+"""How long a receiver without a session counts as present after its last request."""
 EARLY_MAX: Final = 10_000
 """Calls that wait until a queue is loaded, or has read their records."""
 
@@ -108,6 +110,7 @@ class QueuePartitionDriver:
         self.limit: Limit | None = None
         self.pin: tuple[str, str] | None = None
         self.pinned_bytes = 0
+        self._receivers_until_ms = 0
         self.held_back: tuple[int, int] | None = None
         self.credit = credit
         self.budget = QueueBudget(group, leadership, environment, consumer)
@@ -478,6 +481,16 @@ class QueuePartitionDriver:
     def is_awaited(self) -> bool:
         """See `set_awaited`."""
         return self._expiry.awaited_offset is not None and not self._policy.is_paused
+
+    @property
+    def has_receivers(self) -> bool:
+        """Whether a receiver without a session waits for records, or has asked for some recently."""
+        return self._environment.clock.monotonic_ms() < self._receivers_until_ms
+
+    def note_receiver(self, wait_ms: int = 0) -> None:
+        """A receiver without a session asks for records, and may wait this long."""
+        until_ms = self._environment.clock.monotonic_ms() + wait_ms + RECEIVER_MS
+        self._receivers_until_ms = max(self._receivers_until_ms, until_ms)
 
     def set_awaited(self, is_awaited: bool) -> None:
         """Note whether the relay's consumers have caught up and have room for more.

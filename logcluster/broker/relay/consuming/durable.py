@@ -51,6 +51,7 @@ class DurableConsuming:
         self._environment.catalog.watch(self)
         self._environment.queues.environment.on_worker_left = self.leader.lifetimes.on_worker_left
         self._environment.queues.environment.on_lease_request = self.leader.lifetimes.on_lease_request
+        self._environment.queues.environment.consumer_count_of = self.leader.consumer_count_of
 
     async def close(self) -> None:
         """End all consumers and requests."""

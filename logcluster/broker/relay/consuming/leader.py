@@ -90,6 +90,11 @@ class Leader:
                 subscriber = listener.subscribers[operation.handle] = Subscriber(listener, operation.handle, queue)
                 queue.post(subscriber, operation)
 
+    def consumer_count_of(self, topic_id: TopicId) -> int | None:
+        """Count the consumers and workers of a queue; None if it is not served here."""
+        queue = self._queues.get(topic_id)
+        return None if queue is None else queue.consumer_count()
+
     def _serve(self, topic_id: TopicId, leader_epoch: int) -> ServedQueue:
         queue = self._queues.get(topic_id)
         if queue is None:

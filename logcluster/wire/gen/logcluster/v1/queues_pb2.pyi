@@ -702,6 +702,8 @@ class QueuePartitionDescription(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     BLOCKED_OFFSET_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
+    HAS_RECEIVERS_FIELD_NUMBER: _builtins.int
+    CONSUMER_COUNT_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     start_offset: _builtins.int
@@ -723,6 +725,12 @@ class QueuePartitionDescription(_message.Message):
     """The offset of the record that blocks the partition because it failed too often. Absent if the
     partition is not blocked.
     """
+    has_receivers: _builtins.bool
+    """Whether a receiver without a session, such as an SQS client, is waiting for records or has
+    asked this leader for them in the last minute. Absent before version 0.14.
+    """
+    consumer_count: _builtins.int
+    """Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session."""
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
@@ -745,14 +753,25 @@ class QueuePartitionDescription(_message.Message):
         error: _errors_pb2.ErrorDetail | None = ...,
         blocked_offset: _builtins.int | None = ...,
         stall: Global___QueueStall | None = ...,
+        has_receivers: _builtins.bool | None = ...,
+        consumer_count: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "blocked_offset", b"blocked_offset", "error", b"error", "stall", b"stall"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "error", b"error", "has_receivers", b"has_receivers", "stall", b"stall"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "in_flight_count", b"in_flight_count", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "has_receivers", b"has_receivers", "in_flight_count", b"in_flight_count", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked_offset: _TypeAlias = _typing.Literal["blocked_offset"]  # noqa: Y015
     _WhichOneofArgType__blocked_offset: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset"]  # noqa: Y015
+    _WhichOneofReturnType__consumer_count: _TypeAlias = _typing.Literal["consumer_count"]  # noqa: Y015
+    _WhichOneofArgType__consumer_count: _TypeAlias = _typing.Literal["_consumer_count", b"_consumer_count"]  # noqa: Y015
+    _WhichOneofReturnType__has_receivers: _TypeAlias = _typing.Literal["has_receivers"]  # noqa: Y015
+    _WhichOneofArgType__has_receivers: _TypeAlias = _typing.Literal["_has_receivers", b"_has_receivers"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__blocked_offset) -> _WhichOneofReturnType__blocked_offset | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__consumer_count) -> _WhichOneofReturnType__consumer_count | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__has_receivers) -> _WhichOneofReturnType__has_receivers | None: ...
 
 Global___QueuePartitionDescription: _TypeAlias = QueuePartitionDescription  # noqa: Y015
 
