@@ -458,7 +458,22 @@ QUEUES: Final = (
         "group",
         "topic",
     ),
-    _gauge("logcluster_queue_workers", "Workers connected to the broker.", "group", "topic"),
+    _gauge("logcluster_queue_workers", "Workers connected to the broker, and AMQP consumers.", "group", "topic"),
+    _gauge(
+        "logcluster_queue_has_receivers",
+        "1 if a receiver without a session, such as an SQS client, has asked for records in the last minute.",
+        "group",
+        "topic",
+    ),
+    _gauge(
+        "logcluster_queue_info",
+        "Always 1. The labels give the queue's protocol, and the name that its clients use.",
+        "group",
+        "topic",
+        "name",
+        "protocol",
+        "vhost",
+    ),
     _counter(
         "logcluster_queue_deliveries_total", "Records delivered to workers, including redeliveries.", "group", "topic"
     ),

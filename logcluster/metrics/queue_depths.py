@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.supervision.deletion import PINNED_SIZE_BYTES_MIN
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.deliveries import QueueDescription
 from logcluster.core.queues.queue_partition import QueuePartitionState
@@ -21,6 +22,8 @@ from logcluster.metrics.batch_times import BatchTimes, Unread
 from logcluster.metrics.exposition import Sink
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import is_internal
+from logcluster.model.queue_names import QueueName, amqp_name, cloud_name, native_name
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import in_turns
@@ -64,15 +67,15 @@ class QueueDepth:
     stalled: int = 0
     pinned_bytes: int = 0
     workers: int = 0
+    has_receivers: bool = False
+    named: NamedQueue | None = None
     oldest_ms: int | None = None
+    """When the batch of the oldest unfinished record was made, by its producer's clock; None if there is none."""
 
     @property
     def rank(self) -> tuple[bool, int]:
         """Orders the queues for the series limit. One that pins its log may have a single record."""
         return self.pinned_bytes < PINNED_SIZE_BYTES_MIN, -self.depth
-
-    """When the batch of the oldest unfinished record was made, by its producer's clock; None: there is none, or it is
-    not known."""
 
 
 class QueueDepths:
@@ -166,10 +169,11 @@ class QueueDepths:
                 for topic in session.topics:
                     depths.setdefault((group_queues.group, topic), QueueDepth()).workers += 1
             for queue in group_queues.queues.values():
-                if queue.pinned_bytes:
-                    depths.setdefault(
-                        (group_queues.group, queue.topic), QueueDepth()
-                    ).pinned_bytes += queue.pinned_bytes
+                if queue.pinned_bytes or queue.has_receivers:
+                    depth = depths.setdefault((group_queues.group, queue.topic), QueueDepth())
+                    depth.pinned_bytes += queue.pinned_bytes
+                    depth.has_receivers |= queue.has_receivers
+        self._add_named(depths)
         for stall in self._queues.stalls():
             depths.setdefault((stall.group, stall.topic), QueueDepth()).stalled += stall.is_fault
         times_ms = await self._times.look([item for _, item in unread])
@@ -178,6 +182,15 @@ class QueueDepths:
             if time_ms is not None:
                 depth.oldest_ms = time_ms if depth.oldest_ms is None else min(depth.oldest_ms, time_ms)
         self.depths = depths
+
+    def _add_named(self, depths: dict[tuple[str, str], QueueDepth]) -> None:
+        environment = self._queues.environment
+        for leadership in self._led:
+            replica = leadership.replica
+            if (depth := depths.get((replica.topic, replica.topic))) is not None:
+                depth.named = environment.named_queue_of(replica.topic_id)
+                if (count := environment.consumer_count_of(replica.topic_id)) is not None:
+                    depth.workers = count
 
     def set_series_max(self, series_max: int) -> None:
         """Use another limit from the next scrape on."""
@@ -196,7 +209,10 @@ class QueueDepths:
             if (count := counts.get(name)) is not None:
                 _collect_counts(sink, name, count)
 
-    def _collect_depth(self, sink: Sink, labels: Iterable[str], depth: QueueDepth) -> None:
+    def _collect_depth(self, sink: Sink, labels: tuple[str, str], depth: QueueDepth) -> None:
+        name = _name_of(labels[0], depth.named)
+        sink.put("logcluster_queue_info", 1, *labels, name.name, name.protocol, name.virtual_host or "")
+        sink.put("logcluster_queue_has_receivers", depth.has_receivers, *labels)
         sink.put("logcluster_queue_depth_records", depth.depth, *labels)
         sink.put("logcluster_queue_in_flight_records", depth.in_flight, *labels)
         sink.put("logcluster_queue_delayed_records", depth.delayed, *labels)
@@ -210,6 +226,12 @@ class QueueDepths:
             sink.put("logcluster_queue_oldest_seconds", age_ms / 1000, *labels)
         elif not depth.depth:
             sink.put("logcluster_queue_oldest_seconds", 0, *labels)
+
+
+def _name_of(group: str, named: NamedQueue | None) -> QueueName:
+    if named is None:
+        return native_name(group)
+    return cloud_name(group) if isinstance(named, CloudEntry) else amqp_name(named)
 
 
 def _look(core: QueuePartitionState, leadership: Leadership) -> _Seen:
